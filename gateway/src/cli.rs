@@ -492,7 +492,7 @@ fn bytes(text: &str) -> Result<u64, String> {
 
 /// Parses `host:port`. As in Alloy, an empty host means all interfaces.
 fn address(text: &str) -> Result<Address, String> {
-    Address::new("tcp", text)
+    Address::new("tcp", text).map_err(|error| error.to_string())
 }
 
 /// Normalises a path prefix: it is empty, or has a leading slash and no trailing slash.

@@ -27,7 +27,7 @@ use prometheus_client::{
 
 pub use self::{
     account::{Account, QueueBacklog},
-    halt::{Halted, ManualPause},
+    halt::{Halted, ManualPause, PauseError},
     history::{INTERVAL, Row, Totals},
     outlook::FillForecast,
     setback::RetryableFailure,

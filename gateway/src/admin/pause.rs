@@ -91,7 +91,7 @@ pub(super) async fn change(app: &App, choice: &Choice, deed: PauseAction) -> Res
     });
     let changed = changed.await.map_err(|error| error.to_string());
     changed
-        .and_then(|changed| changed)
+        .and_then(|changed| changed.map_err(|error| error.to_string()))
         .map_err(|reason| Refusal(StatusCode::SERVICE_UNAVAILABLE, reason))?;
     match deed {
         PauseAction::Pause => tracing::warn!(component, "delivery was paused by an operator"),

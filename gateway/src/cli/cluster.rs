@@ -144,6 +144,6 @@ pub enum ClusterCommand {
 
 /// Parses `host:port`. An empty host means all interfaces.
 fn address(text: &str) -> Result<String, String> {
-    Address::new("tcp", text)?;
+    Address::new("tcp", text).map_err(|error| error.to_string())?;
     Ok(text.to_owned())
 }

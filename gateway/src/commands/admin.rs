@@ -143,7 +143,7 @@ impl<'s> Admin<'s> {
 ///
 /// # Errors
 /// Returns the future's error, or an error if the runtime cannot be created.
-pub(super) fn wait<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+pub(super) fn wait<T, E: From<String>>(work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -13,6 +13,7 @@ use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use serde_json::Value;
 
 use super::{
+    CommandError,
     admin::{plain, wait},
     fail, write_out,
 };
@@ -29,8 +30,10 @@ const GROUPS_MAX: usize = 50;
 
 /// Runs the comparison and prints the differences.
 pub fn compare(options: &CompareOptions) -> ExitCode {
-    match wait(run_queries(options)).and_then(|(text, is_same)| write_out(&text).map(|()| is_same))
-    {
+    match wait(run_queries(options)).and_then(|(text, is_same)| {
+        write_out(&text)?;
+        Ok(is_same)
+    }) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(reason) => fail(reason),
@@ -54,14 +57,14 @@ struct Side {
     headers: HeaderMap,
 }
 
-async fn run_queries(options: &CompareOptions) -> Result<(String, bool), String> {
+async fn run_queries(options: &CompareOptions) -> Result<(String, bool), CommandError> {
     let is_one =
         options.other.is_none() && options.tenants.is_none() && options.other_selector.is_none();
     if is_one {
         return Err(
             "nothing to compare with: give a second URL, two tenants with --tenants=ONE,OTHER, \
              or a second selector with --other-selector"
-                .to_owned(),
+                .into(),
         );
     }
     let sides = sides(options)?;
@@ -91,13 +94,13 @@ async fn run_queries(options: &CompareOptions) -> Result<(String, bool), String>
     }
     if found == 0 {
         return Err(
-            "neither side has data in this time range; check --range and --selector".to_owned(),
+            "neither side has data in this time range; check --range and --selector".into(),
         );
     }
     Ok((text, is_same))
 }
 
-fn sides(options: &CompareOptions) -> Result<[Side; 2], String> {
+fn sides(options: &CompareOptions) -> Result<[Side; 2], CommandError> {
     let side = |url: &str, tenant: Option<&String>, selector: Option<&String>| {
         let (uri, mut arguments) = HttpClientArguments::default()
             .at(url)
@@ -110,7 +113,7 @@ fn sides(options: &CompareOptions) -> Result<[Side; 2], String> {
                 tenant.map_err(|_| "the tenant is not a valid HTTP header value".to_owned())?;
             headers.insert("x-scope-orgid", tenant);
         }
-        Ok::<_, String>(Side {
+        Ok::<_, CommandError>(Side {
             name: match (tenant, &options.other, selector) {
                 (Some(tenant), ..) => tenant.clone(),
                 (None, None, Some(selector)) => selector.clone(),
@@ -189,7 +192,7 @@ impl Side {
         let response = self
             .client
             .get_whole(&url, &self.headers, TIMEOUT, RESPONSE_BYTES_MAX);
-        let response = response.await.map_err(|why| failed(&why))?;
+        let response = response.await.map_err(|error| failed(&error.to_string()))?;
         if response.status() != StatusCode::OK {
             let words = String::from_utf8_lossy(response.body());
             return Err(failed(&format!(

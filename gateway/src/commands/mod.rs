@@ -56,6 +56,9 @@ use std::{
     process::ExitCode,
 };
 
+/// The error of a command. It is only printed, so `?` converts any error or message into it.
+type CommandError = Box<dyn std::error::Error + Send + Sync>;
+
 /// Writes to standard output. A closed pipe is not an error.
 fn write_out(text: &str) -> Result<(), String> {
     write_streaming(text).map(drop)

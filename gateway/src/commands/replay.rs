@@ -24,7 +24,7 @@ use super::{
     admin::{plain, wait},
     fail, write_out,
 };
-use crate::cli::ReplayOptions;
+use crate::{cli::ReplayOptions, commands::CommandError};
 
 /// Samples per request.
 const REQUEST_SAMPLES: usize = 2000;
@@ -64,7 +64,7 @@ struct Replay {
     bar: indicatif::ProgressBar,
 }
 
-async fn send(options: &ReplayOptions) -> Result<ReplaySummary, String> {
+async fn send(options: &ReplayOptions) -> Result<ReplaySummary, CommandError> {
     let files = segments::files(&options.folder)?;
     let mut replay = Replay {
         endpoint: Endpoint::new(options)?,
@@ -78,12 +78,12 @@ async fn send(options: &ReplayOptions) -> Result<ReplaySummary, String> {
     };
     for path in replay.bar.clone().wrap_iter(files.into_iter()) {
         if let Err(reason) = replay.file(&path).await {
-            return Err(replay.sent.with_progress(&reason));
+            return Err(replay.sent.with_progress(&reason).into());
         }
     }
     match replay.flush().await {
         Ok(()) => Ok(replay.sent),
-        Err(reason) => Err(replay.sent.with_progress(&reason)),
+        Err(reason) => Err(replay.sent.with_progress(&reason).into()),
     }
 }
 

@@ -27,7 +27,7 @@ fn exporter(backend: &Backend, client: &str) -> otlp::Backend {
 }
 
 fn arguments(text: &str) -> Result<otlp::Backend, String> {
-    decode(text).and_then(|arguments| otlp::Backend::new(&arguments))
+    otlp::Backend::new(&decode(text)?).map_err(|error| error.to_string())
 }
 
 fn framed(compressed: bool, message: &[u8]) -> Bytes {

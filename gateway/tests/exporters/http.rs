@@ -32,7 +32,7 @@ fn exporter(backend: &Backend, client: &str, beside: &str) -> otlphttp::Backend 
 }
 
 fn arguments(text: &str) -> Result<otlphttp::Backend, String> {
-    decode(text).and_then(|arguments| otlphttp::Backend::new(&arguments))
+    otlphttp::Backend::new(&decode(text)?).map_err(|error| error.to_string())
 }
 
 #[tokio::test]

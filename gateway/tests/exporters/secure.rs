@@ -301,7 +301,10 @@ fn storage_and_auth_handlers_are_not_interchangeable() {
         "{refusal}"
     );
     let arguments = decode("client { endpoint = \"http://a\"\n auth = disk }").unwrap();
-    let refusal = otlphttp::Backend::new(&arguments).err().unwrap();
+    let refusal = otlphttp::Backend::new(&arguments)
+        .err()
+        .unwrap()
+        .to_string();
     assert!(
         refusal.contains("disk does not support client authentication"),
         "{refusal}"

@@ -103,6 +103,11 @@ impl ValueError {
         self.reason == Reason::Unknown
     }
 
+    /// Whether the error concerns a nested part of the value, whose path starts the message.
+    pub fn is_nested(&self) -> bool {
+        !self.path.is_empty()
+    }
+
     /// Returns the message without the path.
     pub fn message(&self) -> &str {
         match &self.reason {

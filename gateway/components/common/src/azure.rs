@@ -1,6 +1,7 @@
 //! Fetches Microsoft Entra ID access tokens for Azure services.
 
 use std::{
+    io,
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -9,15 +10,17 @@ use ::kafka::sasl::Tokens;
 use bytes::Bytes;
 use engine::{
     boxed,
-    net::client::{Answer, Client},
+    net::client::{Answer, Client, NoResponseError},
 };
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header::CONTENT_TYPE};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header::CONTENT_TYPE,
+};
 use http_body_util::Full;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use syntax::Secret;
 
-use crate::blocks::http_client::HttpClientArguments;
+use crate::blocks::http_client::{HttpClientArguments, HttpClientError};
 
 /// Timeout for token requests.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -87,6 +90,33 @@ struct TokenRequest {
     header: Option<(&'static str, String)>,
 }
 
+/// Why a token from Azure is unavailable.
+#[derive(Debug, thiserror::Error)]
+pub enum AzureError {
+    /// The file with the pod's federated token cannot be read.
+    #[error("cannot read {path}: {source}")]
+    Read { path: String, source: io::Error },
+    /// The token request failed for one of the reasons below.
+    #[error("failed to get a token from Azure: {0}")]
+    Token(#[source] Box<Self>),
+    /// The URL of the token endpoint is invalid.
+    #[error("{0} is not a valid URL")]
+    InvalidUrl(String),
+    /// The environment variable contains characters that a header cannot carry.
+    #[error("IDENTITY_HEADER is not a valid HTTP header value")]
+    IdentityHeader,
+    /// The token endpoint is unreachable, or the connection failed.
+    #[error(transparent)]
+    NoResponse(#[from] NoResponseError),
+    /// The token endpoint returned no token.
+    #[error("{server} returned {status}: {reason}")]
+    Rejected {
+        server: String,
+        status: StatusCode,
+        reason: String,
+    },
+}
+
 impl TokenSource {
     /// Creates a token source for `scopes`.
     ///
@@ -96,7 +126,7 @@ impl TokenSource {
         identity: Identity,
         authority: &'static str,
         scopes: &[String],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, HttpClientError> {
         let client = |proxy_from_environment| {
             let arguments = HttpClientArguments {
                 proxy_from_environment,
@@ -119,18 +149,18 @@ impl TokenSource {
     /// # Errors
     /// Fails if the credentials are unavailable or the request fails.
     #[boxed]
-    pub async fn token(&self) -> Result<Token, String> {
+    pub async fn token(&self) -> Result<Token, AzureError> {
         let token_request = self.token_request()?;
         let client = match token_request.form {
             Some(_) => &self.client,
             None => &self.near,
         };
         let token = fetch(client, token_request).await;
-        token.map_err(|why| format!("failed to get a token from Azure: {why}"))
+        token.map_err(|error| AzureError::Token(Box::new(error)))
     }
 
     /// Builds the token request for the identity.
-    fn token_request(&self) -> Result<TokenRequest, String> {
+    fn token_request(&self) -> Result<TokenRequest, AzureError> {
         match &self.identity {
             Identity::Environment { tenant } => self.of_environment(tenant),
             Identity::Machine { client } => Ok(self.of_machine(client)),
@@ -152,7 +182,7 @@ impl TokenSource {
         }
     }
 
-    fn of_environment(&self, tenant: &str) -> Result<TokenRequest, String> {
+    fn of_environment(&self, tenant: &str) -> Result<TokenRequest, AzureError> {
         let variable = &self.variable;
         let client = variable("AZURE_CLIENT_ID");
         let given = Some(tenant.to_owned()).filter(|tenant| !tenant.is_empty());
@@ -216,13 +246,18 @@ impl TokenSource {
 ///
 /// # Errors
 /// Fails if the HTTP client cannot be created.
-pub fn tokens(scopes: &[String]) -> Result<Tokens, String> {
+pub fn tokens(scopes: &[String]) -> Result<Tokens, HttpClientError> {
     let tenant = String::new();
     let bank = TokenSource::new(Identity::Environment { tenant }, AUTHORITY, scopes)?;
     let bank = Arc::new(bank);
     Ok(Tokens::new(move |_| {
         let bank = bank.clone();
-        Box::pin(async move { bank.token().await.map(|token| token.text) })
+        Box::pin(async move {
+            bank.token()
+                .await
+                .map(|token| token.text)
+                .map_err(|error| error.to_string())
+        })
     }))
 }
 
@@ -236,9 +271,12 @@ fn of_secret(secret: &str) -> String {
 }
 
 /// Returns the form fields for a federated token. The file is read every time because it rotates.
-fn of_file(file: &str) -> Result<String, String> {
+fn of_file(file: &str) -> Result<String, AzureError> {
     let token = std::fs::read_to_string(file);
-    let token = token.map_err(|error| format!("cannot read {file}: {error}"))?;
+    let token = token.map_err(|source| AzureError::Read {
+        path: file.to_owned(),
+        source,
+    })?;
     let kind = encode("urn:ietf:params:oauth:client-assertion-type:jwt-bearer");
     let token = encode(token.trim());
     Ok(format!(
@@ -246,16 +284,15 @@ fn of_file(file: &str) -> Result<String, String> {
     ))
 }
 
-async fn fetch(client: &Client, token_request: TokenRequest) -> Result<Token, String> {
+async fn fetch(client: &Client, token_request: TokenRequest) -> Result<Token, AzureError> {
     let url: Uri = token_request
         .url
         .parse()
-        .map_err(|_| format!("{} is not a valid URL", token_request.url))?;
+        .map_err(|_| AzureError::InvalidUrl(token_request.url.clone()))?;
     let place = url.authority().map(ToString::to_string).unwrap_or_default();
     let mut headers = HeaderMap::new();
     if let Some((name, value)) = token_request.header {
-        let mut value = HeaderValue::from_str(&value)
-            .map_err(|_| "IDENTITY_HEADER is not a valid HTTP header value".to_owned())?;
+        let mut value = HeaderValue::from_str(&value).map_err(|_| AzureError::IdentityHeader)?;
         value.set_sensitive(true);
         headers.insert(HeaderName::from_static(name), value);
     }
@@ -270,11 +307,10 @@ async fn fetch(client: &Client, token_request: TokenRequest) -> Result<Token, St
     *request.method_mut() = method;
     *request.uri_mut() = url;
     *request.headers_mut() = headers;
-    let answer = client.send(request, TIMEOUT).await;
-    token(&place, &answer.map_err(|error| error.to_string())?)
+    token(&place, &client.send(request, TIMEOUT).await?)
 }
 
-fn token(place: &str, answer: &Answer) -> Result<Token, String> {
+fn token(place: &str, answer: &Answer) -> Result<Token, AzureError> {
     let said: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     match said["access_token"].as_str() {
         Some(token) if answer.status.is_success() => Ok(Token {
@@ -284,7 +320,11 @@ fn token(place: &str, answer: &Answer) -> Result<Token, String> {
         _ => {
             let why = said["error_description"].as_str().unwrap_or_default();
             let why = why.lines().next().unwrap_or_default();
-            Err(format!("{place} returned {}: {why}", answer.status))
+            Err(AzureError::Rejected {
+                server: place.to_owned(),
+                status: answer.status,
+                reason: why.to_owned(),
+            })
         }
     }
 }
@@ -313,12 +353,13 @@ mod tests {
         variables: &'static [(&str, &str)],
     ) -> Result<TokenRequest, String> {
         let scopes = ["https://hub.example/.default".to_owned()];
-        let mut bank = TokenSource::new(identity, AUTHORITY, &scopes)?;
+        let mut bank =
+            TokenSource::new(identity, AUTHORITY, &scopes).map_err(|error| error.to_string())?;
         bank.variable = Box::new(move |name| {
             let found = variables.iter().find(|(known, _)| *known == name);
             found.map(|(_, value)| (*value).to_owned())
         });
-        bank.token_request()
+        bank.token_request().map_err(|error| error.to_string())
     }
 
     fn asked(variables: &'static [(&str, &str)]) -> Result<TokenRequest, String> {
@@ -419,7 +460,7 @@ mod tests {
             text: "t".to_owned(),
             until: SystemTime::UNIX_EPOCH + Duration::from_secs(60),
         };
-        assert_eq!(token("a", &good), Ok(expected));
+        assert_eq!(token("a", &good).unwrap(), expected);
         let good = answer(200, r#"{"access_token": "t", "expires_in": 3599}"#);
         let left = token("a", &good)
             .unwrap()
@@ -430,7 +471,7 @@ mod tests {
             401,
             r#"{"error_description": "AADSTS7000215: wrong\r\nTrace"}"#,
         );
-        let why = token("a", &bad).unwrap_err();
+        let why = token("a", &bad).unwrap_err().to_string();
         assert_eq!(why, "a returned 401 Unauthorized: AADSTS7000215: wrong");
     }
 }

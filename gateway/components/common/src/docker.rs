@@ -1,6 +1,6 @@
 //! Connections to a Docker daemon.
 
-use std::{path::Path, time::Duration};
+use std::{io, path::Path, time::Duration};
 
 use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker, errors::Error};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::blocks::http_client::{HttpClient, resolve, url};
+use crate::blocks::http_client::{HttpClient, RequestError, UrlError, resolve, url};
 
 /// Returns warnings for HTTP client arguments that do not apply to `host`.
 pub fn unused(
@@ -40,43 +40,87 @@ pub enum Host {
     Http(Uri),
 }
 
+/// An invalid address of a Docker daemon. The message reads on from the argument's name.
+#[derive(Debug, thiserror::Error)]
+pub enum HostError {
+    /// The scheme is missing.
+    #[error("requires a scheme, as in unix:///var/run/docker.sock or tcp://host:2375")]
+    NoScheme,
+    /// The scheme is unknown.
+    #[error("has the scheme {0:?}, which is not supported; use unix, tcp, http or https")]
+    UnsupportedScheme(String),
+    /// A `unix` address has no path.
+    #[error("has no socket path")]
+    NoSocketPath,
+    /// A network address has a path or a query.
+    #[error("has a path, which is not supported")]
+    HasPath,
+    /// A network address is not a valid URL.
+    #[error(transparent)]
+    Url(#[from] UrlError),
+}
+
+/// Why a Docker daemon cannot be reached.
+#[derive(Debug, thiserror::Error)]
+pub enum DockerError {
+    /// The Unix socket is missing or not accessible.
+    #[error("cannot access the socket: {0}")]
+    Socket(#[source] io::Error),
+    /// The Docker client cannot be built.
+    #[error(transparent)]
+    Client(Box<Error>),
+    /// The socket does not accept a connection.
+    #[error("failed to connect: {0}")]
+    Connect(#[source] io::Error),
+    /// The path cannot be appended to the daemon's URL.
+    #[error("invalid request path")]
+    InvalidPath,
+    /// The request cannot be built.
+    #[error(transparent)]
+    InvalidRequest(#[from] http::Error),
+    /// A request over a `unix` or `tcp` address failed.
+    #[error(transparent)]
+    Connection(#[from] hyper::Error),
+    /// A request over an `http` or `https` address failed.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// The response did not start in time.
+    #[error("request timed out after {0:?}")]
+    Timeout(Duration),
+}
+
 impl Host {
     /// Parses an address with a scheme.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, HostError> {
         let Some((protocol, rest)) = text.split_once("://") else {
-            return Err(
-                "requires a scheme, as in unix:///var/run/docker.sock or tcp://host:2375"
-                    .to_owned(),
-            );
+            return Err(HostError::NoScheme);
         };
         match protocol {
-            "unix" if rest.is_empty() => Err("has no socket path".to_owned()),
+            "unix" if rest.is_empty() => Err(HostError::NoSocketPath),
             "unix" => Ok(Self::Unix(rest.to_owned())),
             "tcp" | "http" | "https" => {
                 let scheme = if protocol == "https" { "https" } else { "http" };
                 let uri = url(&format!("{scheme}://{rest}"))?;
                 if !matches!(uri.path(), "" | "/") || uri.query().is_some() {
-                    return Err("has a path, which is not supported".to_owned());
+                    return Err(HostError::HasPath);
                 }
                 match protocol {
                     "tcp" => Ok(Self::Tcp(rest.trim_end_matches('/').to_owned())),
                     _ => Ok(Self::Http(uri)),
                 }
             }
-            other => Err(format!(
-                "has the scheme {other:?}, which is not supported; use unix, tcp, http or https"
-            )),
+            other => Err(HostError::UnsupportedScheme(other.to_owned())),
         }
     }
 
     /// Creates a client, which connects on first use.
-    pub fn connect(&self, client: &HttpClient, limit: Duration) -> Result<Docker, String> {
+    pub fn connect(&self, client: &HttpClient, limit: Duration) -> Result<Docker, DockerError> {
         let seconds = limit.as_secs().max(1);
         let docker = match self {
             Self::Unix(path) => {
                 // The Docker client's own error would hide a permission problem.
                 if let Err(error) = Path::new(path).metadata() {
-                    return Err(format!("cannot access the socket: {error}"));
+                    return Err(DockerError::Socket(error));
                 }
                 Docker::connect_with_unix(path, seconds, API_DEFAULT_VERSION)
             }
@@ -91,7 +135,7 @@ impl Host {
                         let (head, _) = request.into_parts();
                         let answer = client.get(&head.uri, &head.headers).await;
                         let answer = answer.map(|answer| answer.map(Body::into_incoming));
-                        answer.map_err(|message| Error::from(std::io::Error::other(message)))
+                        answer.map_err(|error| Error::from(io::Error::other(error.to_string())))
                     }
                 };
                 let place = Some(uri.to_string().trim_end_matches('/').to_owned());
@@ -103,7 +147,7 @@ impl Host {
                 )
             }
         };
-        docker.map_err(|error| error.to_string())
+        docker.map_err(|error| DockerError::Client(Box::new(error)))
     }
 
     /// Sends a GET request and returns a streaming response. The Docker client is bypassed because
@@ -114,28 +158,36 @@ impl Host {
         client: &HttpClient,
         path: &str,
         limit: Duration,
-    ) -> Result<Response<Body>, String> {
-        let wrong = |error: std::io::Error| format!("failed to connect: {error}");
+    ) -> Result<Response<Body>, DockerError> {
         let asked = async {
             match self {
                 Self::Unix(socket) => {
                     ask(
-                        UnixStream::connect(socket).await.map_err(wrong)?,
+                        UnixStream::connect(socket)
+                            .await
+                            .map_err(DockerError::Connect)?,
                         "docker",
                         path,
                     )
                     .await
                 }
                 Self::Tcp(place) => {
-                    ask(TcpStream::connect(place).await.map_err(wrong)?, place, path).await
+                    ask(
+                        TcpStream::connect(place)
+                            .await
+                            .map_err(DockerError::Connect)?,
+                        place,
+                        path,
+                    )
+                    .await
                 }
                 Self::Http(uri) => {
-                    let uri = resolve(uri, path).ok_or("invalid request path")?;
-                    client.get(&uri, &HeaderMap::new()).await
+                    let uri = resolve(uri, path).ok_or(DockerError::InvalidPath)?;
+                    Ok(client.get(&uri, &HeaderMap::new()).await?)
                 }
             }
         };
-        let late = |_| Err(format!("request timed out after {limit:?}"));
+        let late = |_| Err(DockerError::Timeout(limit));
         timeout(limit, asked).await.unwrap_or_else(late)
     }
 }
@@ -145,16 +197,13 @@ async fn ask(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     host: &str,
     path: &str,
-) -> Result<Response<Body>, String> {
+) -> Result<Response<Body>, DockerError> {
     let request = Request::get(path)
         .header(HOST, host)
-        .body(Empty::<Bytes>::new());
-    let request = request.map_err(|error| error.to_string())?;
-    let connected = http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = connected.map_err(|error| error.to_string())?;
+        .body(Empty::<Bytes>::new())?;
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     // The task ends when the response is complete or dropped.
     tokio::spawn(connection);
-    let answer = sender.send_request(request).await;
-    let answer = answer.map_err(|error| error.to_string())?;
+    let answer = sender.send_request(request).await?;
     Ok(answer.map(Body::from))
 }

@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+/// A string that is not a Prometheus duration.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a valid duration, such as 30s or 1h30m")]
+pub struct DurationError(String);
+
 /// Units and their milliseconds, largest first.
 const UNITS: [(&str, u64); 7] = [
     ("y", 365 * 86_400_000),
@@ -20,8 +25,8 @@ const EXACT: usize = 3;
 ///
 /// # Errors
 /// Fails if the syntax is invalid.
-pub fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is not a valid duration, such as 30s or 1h30m");
+pub fn parse(text: &str) -> Result<Duration, DurationError> {
+    let wrong = || DurationError(text.to_owned());
     if text == "0" {
         return Ok(Duration::ZERO);
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use engine::{
     batch::{Batch, Codec, MemoryBudget, Refusal, Signal, Tenant, offload},
     delivery::{Accepted, Intake},
-    graph::{ComponentContext, Fanout},
+    graph::{ComponentContext, ComponentError, Fanout},
     net::{answer, body::Pace, share::Share},
 };
 use http::{HeaderMap, HeaderValue, header::CONTENT_ENCODING};
@@ -39,7 +39,7 @@ impl PushIngest {
         http: &HttpServer,
         tenant: Option<&TenantBlock>,
         outputs: Fanout,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         Ok(Self {
             signal,
             identification: http.identification(tenant.map(TenantBlock::name).transpose()?)?,

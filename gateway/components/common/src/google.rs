@@ -1,5 +1,9 @@
 //! Finds Google Application Default Credentials and exchanges them for tokens.
 
+mod error;
+
+pub use error::GoogleError;
+
 use std::{
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
@@ -19,7 +23,7 @@ use rustls::{
 use serde_json::{Value as Json, json};
 use syntax::Secret;
 
-use crate::blocks::http_client::HttpClientArguments;
+use crate::blocks::http_client::{HttpClientArguments, HttpClientError};
 
 /// The credentials file that `gcloud` writes, relative to the home directory.
 const DEFAULT_CREDENTIALS_FILE: &str = ".config/gcloud/application_default_credentials.json";
@@ -94,7 +98,7 @@ impl TokenSource {
     ///
     /// # Errors
     /// Fails if the HTTP client cannot be created.
-    pub fn new(variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+    pub fn new(variable: impl Fn(&str) -> Option<String>) -> Result<Self, HttpClientError> {
         let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
         let client = |proxy_from_environment| {
             let arguments = HttpClientArguments {
@@ -124,15 +128,17 @@ impl TokenSource {
     /// # Errors
     /// Fails if the credentials file is unreadable or invalid.
     #[boxed]
-    pub async fn find(&self) -> Result<Credentials, String> {
+    pub async fn find(&self) -> Result<Credentials, GoogleError> {
         let usual = self.usual_file.as_ref().filter(|path| path.exists());
         let Some(path) = self.file.as_ref().or(usual) else {
             return Ok(Credentials::Machine);
         };
         let content = read(path).await?;
         let file = serde_json::from_str(&content);
-        let file =
-            file.map_err(|error| format!("{} is not valid JSON: {error}", path.display()))?;
+        let file = file.map_err(|source| GoogleError::InvalidFile {
+            path: path.clone(),
+            source,
+        })?;
         Ok(Credentials::File(file))
     }
 
@@ -141,11 +147,11 @@ impl TokenSource {
     /// # Errors
     /// Fails if they specify none.
     #[boxed]
-    pub async fn project_of(&self, credentials: &Credentials) -> Result<String, String> {
+    pub async fn project_of(&self, credentials: &Credentials) -> Result<String, GoogleError> {
         match credentials {
             Credentials::File(file) => text(file, "project_id")
                 .map(str::to_owned)
-                .map_err(|_| "the credentials specify no project; set project".to_owned()),
+                .map_err(|_| GoogleError::NoProject),
             Credentials::Machine => self.metadata("project/project-id").await,
         }
     }
@@ -159,7 +165,7 @@ impl TokenSource {
         &self,
         credentials: &Credentials,
         wanted: &TokenKind,
-    ) -> Result<Token, String> {
+    ) -> Result<Token, GoogleError> {
         let file = match credentials {
             Credentials::Machine => return self.of_machine(wanted).await,
             Credentials::File(file) => file,
@@ -176,17 +182,13 @@ impl TokenSource {
                 Token::access(&self.exchange(file, "token_uri", &form).await?)
             }
             ("external_account", TokenKind::Access(scopes)) => self.of_others(file, scopes).await,
-            (kind, TokenKind::Access(_)) => {
-                Err(format!("credentials of type {kind} are not supported"))
-            }
-            (kind, TokenKind::Id(_)) => Err(format!(
-                "credentials of type {kind} do not support id_tokens"
-            )),
+            (kind, TokenKind::Access(_)) => Err(GoogleError::UnsupportedType(kind.to_owned())),
+            (kind, TokenKind::Id(_)) => Err(GoogleError::IdTokensUnsupported(kind.to_owned())),
         }
     }
 
     /// Fetches a token with a service account key.
-    async fn of_account(&self, file: &Json, wanted: &TokenKind) -> Result<Token, String> {
+    async fn of_account(&self, file: &Json, wanted: &TokenKind) -> Result<Token, GoogleError> {
         let audience = text(file, "token_uri").unwrap_or(TOKENS);
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs();
@@ -213,7 +215,7 @@ impl TokenSource {
     }
 
     /// Fetches a token through Workload Identity Federation.
-    async fn of_others(&self, file: &Json, scopes: &[String]) -> Result<Token, String> {
+    async fn of_others(&self, file: &Json, scopes: &[String]) -> Result<Token, GoogleError> {
         let subject = self.subject(&file["credential_source"]).await?;
         let scopes_text = scopes.join(" ");
         let account = text(file, "service_account_impersonation_url").ok();
@@ -253,12 +255,12 @@ impl TokenSource {
         let until = text(&answer, "expireTime")?.parse::<jiff::Timestamp>();
         Ok(Token {
             text: Secret::new(text(&answer, "accessToken")?),
-            until: until.map_err(|error| error.to_string())?.into(),
+            until: until.map_err(GoogleError::InvalidExpiry)?.into(),
         })
     }
 
     /// Reads the external identity provider's token.
-    async fn subject(&self, source: &Json) -> Result<Secret, String> {
+    async fn subject(&self, source: &Json) -> Result<Secret, GoogleError> {
         let content = match (text(source, "file"), text(source, "url")) {
             (Ok(path), _) => read(Path::new(path)).await?,
             (_, Ok(url)) => {
@@ -272,7 +274,7 @@ impl TokenSource {
                 }
                 ask(&self.near, Method::GET, url, headers, String::new()).await?
             }
-            _ => return Err("credential_source has neither a file nor a url".to_owned()),
+            _ => return Err(GoogleError::NoCredentialSource),
         };
         match text(&source["format"], "subject_token_field_name") {
             Ok(field) => Ok(Secret::new(text(
@@ -283,7 +285,7 @@ impl TokenSource {
         }
     }
 
-    async fn of_machine(&self, wanted: &TokenKind) -> Result<Token, String> {
+    async fn of_machine(&self, wanted: &TokenKind) -> Result<Token, GoogleError> {
         let account = "instance/service-accounts/default";
         let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
         match wanted {
@@ -302,17 +304,12 @@ impl TokenSource {
         }
     }
 
-    async fn metadata(&self, path: &str) -> Result<String, String> {
+    async fn metadata(&self, path: &str) -> Result<String, GoogleError> {
         let url = format!("http://{}/computeMetadata/v1/{path}", self.metadata);
         let flavor = HeaderName::from_static("metadata-flavor");
         let headers = HeaderMap::from_iter([(flavor, HeaderValue::from_static("Google"))]);
         let answer = ask(&self.near, Method::GET, &url, headers, String::new()).await;
-        let answer = answer.map_err(|why| {
-            format!(
-                "GOOGLE_APPLICATION_CREDENTIALS is not set, and the metadata server provides \
-                 no service account: {why}"
-            )
-        })?;
+        let answer = answer.map_err(|error| GoogleError::Metadata(Box::new(error)))?;
         Ok(answer.trim().to_owned())
     }
 
@@ -322,7 +319,7 @@ impl TokenSource {
         file: &Json,
         place: &str,
         form: &[(&str, &str)],
-    ) -> Result<Json, String> {
+    ) -> Result<Json, GoogleError> {
         let url = text(file, place).unwrap_or(TOKENS);
         let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
         let fields = form
@@ -349,7 +346,10 @@ impl AccessTokens {
     ///
     /// # Errors
     /// Fails if the HTTP client cannot be created.
-    pub fn new(scope: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+    pub fn new(
+        scope: &str,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, HttpClientError> {
         Ok(Self {
             source: TokenSource::new(variable)?,
             wanted: TokenKind::Access(vec![scope.to_owned()]),
@@ -362,14 +362,14 @@ impl AccessTokens {
     /// # Errors
     /// Fails if the credentials are invalid or the token request fails.
     #[boxed]
-    pub async fn authorization(&self) -> Result<HeaderMap, String> {
+    pub async fn authorization(&self) -> Result<HeaderMap, GoogleError> {
         let mut cached = self.cached.lock().await;
         if let Some((headers, until)) = &*cached
             && SystemTime::now() + RENEWAL_MARGIN < *until
         {
             return Ok(headers.clone());
         }
-        let failed = |why| format!("failed to get a token from Google: {why}");
+        let failed = |error| GoogleError::Token(Box::new(error));
         let credentials = self.source.find().await.map_err(failed)?;
         let token = self.source.token(&credentials, &self.wanted).await;
         let token = token.map_err(failed)?;
@@ -382,7 +382,7 @@ impl AccessTokens {
 impl Token {
     /// Reads the access token from a response. Credentials with the `openid` scope also get an ID
     /// token, which Google's APIs reject.
-    fn access(answer: &Json) -> Result<Self, String> {
+    fn access(answer: &Json) -> Result<Self, GoogleError> {
         let seconds = answer["expires_in"].as_u64().unwrap_or_default();
         Ok(Self {
             text: Secret::new(text(answer, "access_token")?),
@@ -391,12 +391,12 @@ impl Token {
     }
 
     /// Wraps an ID token, taking the expiry from its `exp` claim.
-    fn of_id(token: &str) -> Result<Self, String> {
+    fn of_id(token: &str) -> Result<Self, GoogleError> {
         let claims = token.split('.').nth(1).unwrap_or_default();
         let claims = URL_SAFE_NO_PAD.decode(claims.trim_end_matches('=')).ok();
         let claims = claims.and_then(|claims| serde_json::from_slice::<Json>(&claims).ok());
         let until = claims.and_then(|claims| claims["exp"].as_u64());
-        let until = until.ok_or("the id_token has no exp claim")?;
+        let until = until.ok_or(GoogleError::NoExpiry)?;
         Ok(Self {
             text: Secret::new(token),
             until: SystemTime::UNIX_EPOCH + Duration::from_secs(until),
@@ -405,42 +405,47 @@ impl Token {
 }
 
 /// Signs a JWT with a service account's key.
-fn sign(file: &Json, claims: &Json) -> Result<String, String> {
+fn sign(file: &Json, claims: &Json) -> Result<String, GoogleError> {
     let key = text(file, "private_key")?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
-    let key = key.map_err(|error| format!("invalid private_key: {error}"))?;
+    let key = key.map_err(|error| GoogleError::InvalidKey(error.into()))?;
     let key = any_supported_type(&key);
-    let key = key.map_err(|error| format!("invalid private_key: {error}"))?;
+    let key = key.map_err(|error| GoogleError::InvalidKey(error.into()))?;
     let signer = key.choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256]);
-    let signer = signer.ok_or("private_key is not an RSA key")?;
+    let signer = signer.ok_or(GoogleError::NotRsa)?;
     let head = json!({"alg": "RS256", "kid": file["private_key_id"], "typ": "JWT"});
     let [head, claims] = [&head, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
     let signed = format!("{head}.{claims}");
     let signature = signer.sign(signed.as_bytes());
-    let signature =
-        signature.map_err(|error| format!("failed to sign with private_key: {error}"))?;
+    let signature = signature.map_err(GoogleError::Sign)?;
     Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
 }
 
-fn text<'a>(object: &'a Json, name: &str) -> Result<&'a str, String> {
+fn text<'a>(object: &'a Json, name: &str) -> Result<&'a str, GoogleError> {
     let text = object[name].as_str().filter(|text| !text.is_empty());
-    text.ok_or_else(|| format!("missing field {name}"))
+    text.ok_or_else(|| GoogleError::MissingField(name.to_owned()))
 }
 
-fn parse(from: &str, content: &str) -> Result<Json, String> {
-    serde_json::from_str(content).map_err(|_| format!("response from {from} is not valid JSON"))
+fn parse(from: &str, content: &str) -> Result<Json, GoogleError> {
+    serde_json::from_str(content).map_err(|source| GoogleError::InvalidResponse {
+        server: from.to_owned(),
+        source,
+    })
 }
 
-fn bearer(token: &Secret) -> Result<HeaderMap, String> {
+fn bearer(token: &Secret) -> Result<HeaderMap, GoogleError> {
     let value = HeaderValue::from_str(&format!("Bearer {}", token.expose()));
-    let mut value = value.map_err(|_| "token is not a valid HTTP header value".to_owned())?;
+    let mut value = value.map_err(|_| GoogleError::InvalidToken)?;
     value.set_sensitive(true);
     Ok(HeaderMap::from_iter([(header::AUTHORIZATION, value)]))
 }
 
-async fn read(path: &Path) -> Result<String, String> {
+async fn read(path: &Path) -> Result<String, GoogleError> {
     let content = tokio::fs::read_to_string(path).await;
-    content.map_err(|error| format!("cannot read {}: {error}", path.display()))
+    content.map_err(|source| GoogleError::Read {
+        path: path.to_owned(),
+        source,
+    })
 }
 
 /// Sends a request and returns the body of a successful response.
@@ -450,15 +455,14 @@ async fn ask(
     url: &str,
     headers: HeaderMap,
     body: String,
-) -> Result<String, String> {
+) -> Result<String, GoogleError> {
     let mut request = Request::new(Full::new(Bytes::from(body)));
     *request.method_mut() = method;
     *request.uri_mut() = url
         .parse::<Uri>()
-        .map_err(|_| format!("{url} is not a valid URL"))?;
+        .map_err(|_| GoogleError::InvalidUrl(url.to_owned()))?;
     *request.headers_mut() = headers;
-    let answer = client.send(request, TIMEOUT).await;
-    let answer = answer.map_err(|error| error.to_string())?;
+    let answer = client.send(request, TIMEOUT).await?;
     let text = String::from_utf8_lossy(&answer.body).into_owned();
     if answer.status.is_success() {
         Ok(text)
@@ -467,8 +471,15 @@ async fn ask(
         let why = ["error_description", "error"]
             .into_iter()
             .find_map(|name| why[name].as_str());
-        let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-        Err(format!("{url} returned {}{why}", answer.status))
+        let (url, status) = (url.to_owned(), answer.status);
+        Err(match why.map(str::to_owned) {
+            Some(reason) => GoogleError::Rejected {
+                url,
+                status,
+                reason,
+            },
+            None => GoogleError::Status { url, status },
+        })
     }
 }
 

@@ -121,7 +121,7 @@ impl Handler {
     ///
     /// # Errors
     /// If the component does not support client authentication.
-    pub fn client(&self) -> Result<Arc<dyn ClientAuth>, String> {
+    pub fn client(&self) -> Result<Arc<dyn ClientAuth>, HandlerError> {
         self.0
             .client
             .clone()
@@ -132,7 +132,7 @@ impl Handler {
     ///
     /// # Errors
     /// If the component does not support server authentication.
-    pub fn server(&self) -> Result<Arc<dyn ServerAuth>, String> {
+    pub fn server(&self) -> Result<Arc<dyn ServerAuth>, HandlerError> {
         self.0
             .server
             .clone()
@@ -143,15 +143,26 @@ impl Handler {
     ///
     /// # Errors
     /// If this is not a storage handler.
-    pub fn storage(&self) -> Result<Option<&Path>, String> {
+    pub fn storage(&self) -> Result<Option<&Path>, HandlerError> {
         let storage = self.0.storage.as_ref();
         let folder = storage.ok_or_else(|| self.lacks("storage"))?;
         Ok(folder.as_deref())
     }
 
-    fn lacks(&self, what: &str) -> String {
-        format!("{} does not support {what}", self.0.component)
+    fn lacks(&self, capability: &'static str) -> HandlerError {
+        HandlerError {
+            component: self.0.component.to_string(),
+            capability,
+        }
     }
+}
+
+/// A handler was passed to an argument that needs another kind of handler.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{component} does not support {capability}")]
+pub struct HandlerError {
+    component: String,
+    capability: &'static str,
 }
 
 impl fmt::Debug for Handler {

@@ -21,7 +21,7 @@ use http::{
     request::Parts,
 };
 
-use crate::handler::{Handler, Identity, ServerAuth};
+use crate::handler::{Handler, HandlerError, Identity, ServerAuth};
 
 /// The key under which an [`Identity`] has the user name.
 const USERNAME: &str = ":auth.username";
@@ -55,7 +55,7 @@ impl Identification {
         auth: Option<&Handler>,
         include_metadata: bool,
         tenant_header: Option<HeaderName>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, HandlerError> {
         let default_header = include_metadata.then_some(tenant::TENANT_HEADER);
         Ok(Self {
             auth: auth.map(Handler::server).transpose()?,

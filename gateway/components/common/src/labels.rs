@@ -4,6 +4,16 @@ use std::fmt::Write;
 
 use engine::batch::Labels;
 
+/// A string that is not a valid label set.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid labels {text:?} at byte {offset}: {reason}")]
+pub struct LabelsError {
+    /// The start of the string.
+    text: String,
+    offset: usize,
+    reason: String,
+}
+
 /// Prefix of internal labels, which are not sent to Loki.
 pub const INTERNAL: &str = "__";
 
@@ -84,11 +94,12 @@ pub fn quote(out: &mut String, text: &str) {
 ///
 /// # Errors
 /// Fails with the reason and byte offset of a syntax error.
-pub fn read(text: &str) -> Result<Labels, String> {
+pub fn read(text: &str) -> Result<Labels, LabelsError> {
     let mut reader = Reader { text, at: 0 };
-    reader.labels().map_err(|reason| {
-        let shown: String = text.chars().take(SHOWN_MAX).collect();
-        format!("invalid labels {shown:?} at byte {}: {reason}", reader.at)
+    reader.labels().map_err(|reason| LabelsError {
+        text: text.chars().take(SHOWN_MAX).collect(),
+        offset: reader.at,
+        reason,
     })
 }
 
@@ -337,7 +348,7 @@ mod tests {
             (r#"{1="b"}"#, "label name"),
             ("{a=1}", "quoted value"),
         ] {
-            let error = read(text).unwrap_err();
+            let error = read(text).unwrap_err().to_string();
             assert!(error.contains(reason), "{text}: {error}");
         }
     }

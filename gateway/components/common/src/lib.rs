@@ -1,5 +1,6 @@
 //! Code shared by the component families. This crate defines no components.
 
+mod argument_error;
 pub mod azure;
 pub mod blocks;
 pub mod bucket;
@@ -39,6 +40,4 @@ pub mod tls;
 pub mod uuid;
 pub mod watch;
 
-/// A validation error: the name of the invalid argument, and a message that reads on from that
-/// name, as in `("poll_timeout", "must be greater than 0")`.
-pub type ArgumentError = (&'static str, String);
+pub use argument_error::{ArgumentError, ArgumentWarning};

@@ -56,7 +56,7 @@ impl<const N: usize> Positions<N> {
         log: &wal::Wal,
         component: &str,
         names: [&'static str; N],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, wal::Error> {
         // Earlier commits have finished even if this one fails.
         let _ = log.commit(Vec::new()).await;
         let prefix = format!("position:{}:", component.replace('/', "|"));
@@ -78,18 +78,18 @@ impl<const N: usize> Positions<N> {
         Ok(positions)
     }
 
-    fn slot(&self, number: usize) -> Result<Slot<N>, String> {
+    fn slot(&self, number: usize) -> Result<Slot<N>, wal::Error> {
         let tally = |what: &str| {
             let name = format!("{}{number}:{what}", self.prefix);
-            self.log.tally(&name).map_err(|error| error.to_string())
+            self.log.tally(&name)
         };
-        let numbers: Result<Vec<wal::PersistentCounter>, String> =
+        let numbers: Result<Vec<wal::PersistentCounter>, _> =
             self.names.into_iter().map(tally).collect();
         Ok(Slot {
             key: tally("key")?,
             numbers: numbers?
                 .try_into()
-                .map_err(|_| "wrong number of position counters".to_owned())?,
+                .unwrap_or_else(|_| unreachable!("there is one counter per name")),
             given_to: 0,
         })
     }
@@ -102,7 +102,7 @@ impl<const N: usize> Positions<N> {
     ///
     /// # Errors
     /// Fails if the WAL cannot provide the counters.
-    pub fn of(&self, key: u64) -> Result<Position<N>, String> {
+    pub fn of(&self, key: u64) -> Result<Position<N>, wal::Error> {
         let mut slots = self.lock();
         let slots = &mut *slots;
         let at = match slots.by_key.get(&key) {

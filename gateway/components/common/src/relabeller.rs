@@ -32,7 +32,10 @@ pub struct RelabelArguments {
 impl RelabelArguments {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.max_cache_size {
-            0 => Err(("max_cache_size", "must be greater than 0".to_owned())),
+            0 => Err(ArgumentError::new(
+                "max_cache_size",
+                "must be greater than 0",
+            )),
             _ => Ok(()),
         }
     }
@@ -68,7 +71,10 @@ impl Relabeller {
     ///
     /// # Errors
     /// Fails if a rule is invalid.
-    pub fn new(arguments: &RelabelArguments, [hits, misses]: [Counter; 2]) -> Result<Self, String> {
+    pub fn new(
+        arguments: &RelabelArguments,
+        [hits, misses]: [Counter; 2],
+    ) -> Result<Self, rule::RuleBlockError> {
         Ok(Self {
             rules: rule::compile(&arguments.rules)?,
             cache_capacity: usize::try_from(arguments.max_cache_size).unwrap_or(usize::MAX),

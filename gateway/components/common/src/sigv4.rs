@@ -75,9 +75,9 @@ impl Sigv4 {
         if self.access_key.is_empty() == self.own_secret().is_none() {
             Ok(())
         } else {
-            Err((
+            Err(ArgumentError::new(
                 "access_key",
-                "and secret_key must be set together".to_owned(),
+                "and secret_key must be set together",
             ))
         }
     }

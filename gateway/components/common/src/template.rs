@@ -17,29 +17,40 @@ pub use value::Datum;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Template(Tree);
 
+/// Why a template cannot be compiled or executed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TemplateError {
+    /// A syntax error or an unknown function.
+    #[error("{0}")]
+    Parse(String),
+    /// A function or action failed on the data.
+    #[error("{0}")]
+    Execute(String),
+}
+
 impl Template {
     /// Compiles a template.
     ///
     /// # Errors
     /// Fails on a syntax error or an unknown function.
-    pub fn new(text: &str) -> Result<Self, String> {
-        parser::parse(text).map(Self)
+    pub fn new(text: &str) -> Result<Self, TemplateError> {
+        parser::parse(text).map(Self).map_err(TemplateError::Parse)
     }
 
     /// Executes the template on name-value pairs. For duplicate names, the last value wins.
     ///
     /// # Errors
     /// Fails if a function rejects its arguments.
-    pub fn run(&self, data: &[(&str, Cow<'_, str>)]) -> Result<String, String> {
-        run::run(&self.0, data)
+    pub fn run(&self, data: &[(&str, Cow<'_, str>)]) -> Result<String, TemplateError> {
+        run::run(&self.0, data).map_err(TemplateError::Execute)
     }
 
     /// Executes the template on an arbitrary value.
     ///
     /// # Errors
     /// See [`Template::run`].
-    pub fn run_on(&self, value: &Datum) -> Result<String, String> {
-        run::run_on(&self.0, value)
+    pub fn run_on(&self, value: &Datum) -> Result<String, TemplateError> {
+        run::run_on(&self.0, value).map_err(TemplateError::Execute)
     }
 }
 

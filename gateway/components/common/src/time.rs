@@ -179,6 +179,34 @@ struct ParsedFields {
     zone: Option<String>,
 }
 
+/// Why a string cannot be parsed with a layout.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum TimeError {
+    /// The string differs from the layout, starting at `rest`.
+    #[error("{text:?} does not match the layout at {rest:?}")]
+    Mismatch { text: String, rest: String },
+    /// The string continues after the end of the layout.
+    #[error("{text:?} has extra text {rest:?}")]
+    ExtraText { text: String, rest: String },
+    /// The string matches the layout, but is not a valid time.
+    #[error("{text:?}: {source}")]
+    Field { text: String, source: FieldError },
+    /// The time cannot be represented in nanoseconds since 1970.
+    #[error("{text:?} is out of range")]
+    OutOfRange { text: String },
+}
+
+/// Why the parsed fields do not form a time.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum FieldError {
+    /// The named field is out of range.
+    #[error("{0} is out of range")]
+    OutOfRange(&'static str),
+    /// The time does not exist in its time zone.
+    #[error(transparent)]
+    Zone(#[from] jiff::Error),
+}
+
 impl Layout {
     /// Parses a Go layout.
     pub fn new(layout: &str) -> Self {
@@ -211,11 +239,19 @@ impl Layout {
     ///
     /// # Errors
     /// Fails if the text does not match the layout or a field is out of range.
-    pub fn parse(&self, text: &str, zone: &TimeZone, now: jiff::Timestamp) -> Result<i64, String> {
+    pub fn parse(
+        &self,
+        text: &str,
+        zone: &TimeZone,
+        now: jiff::Timestamp,
+    ) -> Result<i64, TimeError> {
         let mut found = ParsedFields::default();
         let rest = self.read(text, &mut found)?;
         if !rest.is_empty() {
-            return Err(format!("{text:?} has extra text {rest:?}"));
+            return Err(TimeError::ExtraText {
+                text: text.to_owned(),
+                rest: rest.to_owned(),
+            });
         }
         if !self.has_year() {
             let now = now.to_zoned(TimeZone::UTC);
@@ -226,19 +262,25 @@ impl Layout {
                 _ => year,
             });
         }
-        let time = found
-            .time(zone)
-            .map_err(|error| format!("{text:?}: {error}"))?;
-        nanoseconds(time).ok_or_else(|| format!("{text:?} is out of range"))
+        let time = found.time(zone).map_err(|source| TimeError::Field {
+            text: text.to_owned(),
+            source,
+        })?;
+        nanoseconds(time).ok_or_else(|| TimeError::OutOfRange {
+            text: text.to_owned(),
+        })
     }
 
-    fn read<'t>(&self, text: &'t str, found: &mut ParsedFields) -> Result<&'t str, String> {
+    fn read<'t>(&self, text: &'t str, found: &mut ParsedFields) -> Result<&'t str, TimeError> {
         let mut rest = text;
         for (at, part) in self.parts.iter().enumerate() {
             let next = self.parts.get(at + 1);
             rest = part
                 .read(rest, next, found)
-                .ok_or_else(|| format!("{text:?} does not match the layout at {rest:?}"))?;
+                .ok_or_else(|| TimeError::Mismatch {
+                    text: text.to_owned(),
+                    rest: rest.to_owned(),
+                })?;
         }
         Ok(rest)
     }
@@ -530,15 +572,14 @@ fn read_offset<'t>(
 }
 
 impl ParsedFields {
-    fn time(&self, zone: &TimeZone) -> Result<jiff::Timestamp, String> {
-        let out_of_range = |what: &str| format!("{what} is out of range");
+    fn time(&self, zone: &TimeZone) -> Result<jiff::Timestamp, FieldError> {
         let hour = match (self.afternoon, self.hour) {
             (Some(true), hour) if hour < 12 => hour + 12,
             (Some(false), 12) => 0,
             (_, hour) => hour,
         };
         let year = i16::try_from(self.year.unwrap_or_default());
-        let year = year.map_err(|_| out_of_range("the year"))?;
+        let year = year.map_err(|_| FieldError::OutOfRange("the year"))?;
         let date = match self.year_day {
             Some(day) => Date::new(year, 1, 1)
                 .ok()
@@ -549,7 +590,7 @@ impl ParsedFields {
                 Date::new(year, small(self.month), small(self.day)).ok()
             }
         };
-        let date = date.ok_or_else(|| out_of_range("the day"))?;
+        let date = date.ok_or(FieldError::OutOfRange("the day"))?;
         let small = |value: i64| i8::try_from(value).unwrap_or(-1);
         let nanosecond = i32::try_from(self.nanosecond).unwrap_or(-1);
         let time = Time::new(
@@ -558,16 +599,16 @@ impl ParsedFields {
             small(self.second),
             nanosecond,
         );
-        let time = time.map_err(|_| out_of_range("the time"))?;
+        let time = time.map_err(|_| FieldError::OutOfRange("the time"))?;
         let civil = DateTime::from_parts(date, time);
         let zone = match self.offset_seconds {
             Some(seconds) => {
                 let offset = Offset::from_seconds(seconds);
-                TimeZone::fixed(offset.map_err(|_| out_of_range("the zone"))?)
+                TimeZone::fixed(offset.map_err(|_| FieldError::OutOfRange("the zone"))?)
             }
             None => self.named_zone(zone, civil),
         };
-        let zoned = civil.to_zoned(zone).map_err(|error| error.to_string())?;
+        let zoned = civil.to_zoned(zone)?;
         Ok(zoned.timestamp())
     }
 
@@ -600,7 +641,9 @@ mod tests {
             zone => TimeZone::get(zone).unwrap(),
         };
         let layout = named(layout).unwrap_or_else(|| Layout::new(layout));
-        let time = layout.parse(text, &zone, now())?;
+        let time = layout
+            .parse(text, &zone, now())
+            .map_err(|error| error.to_string())?;
         let time = jiff::Timestamp::from_nanosecond(i128::from(time)).unwrap();
         Ok(time.to_string())
     }

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use engine::net::{
     client_certificates::ClientCertificates,
     server::Versions,
-    tls::{Pem, ServerTls, Settings, left_out},
+    tls::{Pem, ServerTls, Settings, TlsError, left_out},
 };
 use syntax::Secret;
 
@@ -92,7 +92,7 @@ impl Tpm {
         if self.enabled {
             let reason = "must be false: keys in a trusted platform module are not supported; set \
                  key_file or key_pem in the tls block";
-            return Err(("enabled", reason.to_owned()));
+            return Err(ArgumentError::new("enabled", reason));
         }
         Ok(())
     }
@@ -103,7 +103,7 @@ impl ServerTlsBlock {
     ///
     /// # Errors
     /// Fails with a message that names the invalid argument or file.
-    pub fn server(&self, versions: Versions) -> Result<ServerTls, String> {
+    pub fn server(&self, versions: Versions) -> Result<ServerTls, TlsError> {
         self.server_with_alpn(versions.alpn())
     }
 
@@ -114,7 +114,7 @@ impl ServerTlsBlock {
     pub fn server_with_alpn(
         &self,
         protocols: &'static [&'static str],
-    ) -> Result<ServerTls, String> {
+    ) -> Result<ServerTls, TlsError> {
         let key_pem = self.key_pem.as_ref().map(Secret::expose);
         let settings = Settings {
             ca: pem(pair(&self.ca_file, self.ca_pem.as_deref())),
@@ -170,7 +170,7 @@ pub fn check(pairs: [(&'static str, Pair<'_>); 3]) -> Result<(), ArgumentError> 
     for (name, (file, text)) in pairs {
         if !file.is_empty() && !text.is_empty() {
             let file = name.replace("_pem", "_file");
-            return Err((
+            return Err(ArgumentError::new(
                 name,
                 format!("and {file} are mutually exclusive; set only one"),
             ));

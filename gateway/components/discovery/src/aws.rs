@@ -12,7 +12,7 @@ use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
     sigv4::{Scope, Signer, Sigv4, endpoint},
 };
-use engine::discovery::SOURCE_BYTES_MAX;
+use engine::{discovery::SOURCE_BYTES_MAX, graph::ComponentError};
 use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
 use syntax::Secret;
 
@@ -64,13 +64,18 @@ impl Account {
     /// Fails if an argument is invalid.
     pub fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "refresh_interval",
+                "must be greater than 0",
+            ));
         }
         if self.endpoint.is_empty() {
             return Ok(());
         }
         let place = self.client.at(&self.endpoint);
-        place.map(drop).map_err(|why| ("endpoint", why))
+        place
+            .map(drop)
+            .map_err(|why| ArgumentError::new("endpoint", why))
     }
 
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
@@ -125,7 +130,7 @@ impl Session {
 
 impl Aws {
     /// Creates a client without resolving credentials.
-    pub(super) fn new(account: Account, service: Service) -> Result<Self, String> {
+    pub(super) fn new(account: Account, service: Service) -> Result<Self, ComponentError> {
         Ok(Self {
             client: HttpClient::new(&account.client.without_credentials())?,
             account,
@@ -135,7 +140,7 @@ impl Aws {
     }
 
     /// Returns the cached session, or opens a new one.
-    pub(super) async fn session(&self) -> Result<Arc<Session>, String> {
+    pub(super) async fn session(&self) -> Result<Arc<Session>, ComponentError> {
         let kept = self.lock().clone();
         if let Some(session) = kept {
             return Ok(session);
@@ -150,7 +155,7 @@ impl Aws {
         *self.lock() = None;
     }
 
-    async fn open(&self) -> Result<Session, String> {
+    async fn open(&self) -> Result<Session, ComponentError> {
         let variable = |name: &str| env::var(name).ok();
         let account = &self.account;
         let (name, key) = match account.key() {
@@ -191,7 +196,7 @@ impl Aws {
         session: &Session,
         headers: (&'static str, HeaderMap),
         question: String,
-    ) -> Result<Response<Bytes>, String> {
+    ) -> Result<Response<Bytes>, ComponentError> {
         let mut backoff = FIRST_BACKOFF;
         for _ in 1..ATTEMPTS {
             match self.send(session, headers.clone(), question.clone()).await {
@@ -208,7 +213,7 @@ impl Aws {
         session: &Session,
         (kind, mut headers): (&'static str, HeaderMap),
         question: String,
-    ) -> Result<Response<Bytes>, String> {
+    ) -> Result<Response<Bytes>, ComponentError> {
         let Session { signer, scope, url } = session;
         let question = Bytes::from(question);
         let signed = signer.sign_for(scope, url, &question, SystemTime::now());
@@ -221,7 +226,7 @@ impl Aws {
         let answer = self
             .client
             .deliver(request, &signed, Duration::MAX, SOURCE_BYTES_MAX);
-        answer.await
+        Ok(answer.await?)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Option<Arc<Session>>> {

@@ -88,10 +88,15 @@ impl Arguments {
     /// Fails if an argument is invalid.
     pub fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "refresh_interval",
+                "must be greater than 0",
+            ));
         }
         let place = self.client.at(&self.url());
-        place.map(drop).map_err(|why| ("server", why))
+        place
+            .map(drop)
+            .map_err(|why| ArgumentError::new("server", why))
     }
 
     /// Like Consul's Go client, accepts a scheme in `server` but never downgrades to HTTP.
@@ -162,7 +167,7 @@ impl TargetSource for Consul {
 }
 
 impl Consul {
-    async fn ask(&self, path: &str, tags: &[String]) -> Result<Value, String> {
+    async fn ask(&self, path: &str, tags: &[String]) -> Result<Value, ComponentError> {
         let arguments = &self.arguments;
         let nodes: Vec<String> = arguments
             .node_meta
@@ -187,7 +192,7 @@ impl Consul {
     }
 
     /// Returns the names of the matching services.
-    async fn services(&self) -> Result<Vec<String>, String> {
+    async fn services(&self) -> Result<Vec<String>, ComponentError> {
         let Arguments { services, tags, .. } = &self.arguments;
         if !services.is_empty() && tags.is_empty() {
             return Ok(services.clone());
@@ -201,7 +206,11 @@ impl Consul {
         Ok(wanted.map(|(name, _)| name.clone()).collect())
     }
 
-    async fn instances(&self, name: String, datacenter: &str) -> Result<Vec<Target>, String> {
+    async fn instances(
+        &self,
+        name: String,
+        datacenter: &str,
+    ) -> Result<Vec<Target>, ComponentError> {
         let encoded =
             percent_encoding::utf8_percent_encode(&name, percent_encoding::NON_ALPHANUMERIC);
         let path = format!("/v1/health/service/{encoded}");

@@ -16,7 +16,7 @@ use std::{
 use common::{ArgumentError, meters::counter};
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     net::Names,
 };
 use hickory_resolver::proto::rr::{RData, RecordType};
@@ -58,16 +58,25 @@ impl Arguments {
     pub fn check(&self) -> Result<(), ArgumentError> {
         let Some(kind) = record_type(&self.kind) else {
             let why = format!("must be SRV, A, AAAA, MX or NS, not {:?}", self.kind);
-            return Err(("type", why));
+            return Err(ArgumentError::new("type", why));
         };
         if kind != RecordType::SRV && self.port == 0 {
-            return Err(("port", format!("is required for {kind} records")));
+            return Err(ArgumentError::new(
+                "port",
+                format!("is required for {kind} records"),
+            ));
         }
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "refresh_interval",
+                "must be greater than 0",
+            ));
         }
         if self.names.len() > NAMES_MAX {
-            return Err(("names", format!("has more than {NAMES_MAX} names")));
+            return Err(ArgumentError::new(
+                "names",
+                format!("has more than {NAMES_MAX} names"),
+            ));
         }
         Ok(())
     }
@@ -112,7 +121,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let count = |name, help| counter(&ctx, name, help);
         let meters = Meters {
             lookups: count("prometheus_sd_dns_lookups", "DNS lookups performed"),
@@ -131,7 +140,7 @@ impl graph::Component for Component {
         self.finder.exports()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.search.follow(&self.finder, stop).await;
         Ok(())
     }

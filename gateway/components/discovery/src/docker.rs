@@ -62,10 +62,14 @@ pub struct Filter {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "refresh_interval",
+                "must be greater than 0",
+            ));
         }
         let host = Host::parse(&self.host);
-        host.map(drop).map_err(|why| ("host", why))
+        host.map(drop)
+            .map_err(|why| ArgumentError::new("host", why))
     }
 
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
@@ -118,7 +122,7 @@ impl TargetSource for Engine {
 }
 
 impl Engine {
-    async fn ask(&self) -> Result<Vec<Target>, String> {
+    async fn ask(&self) -> Result<Vec<Target>, ComponentError> {
         let engine = self
             .host
             .connect(&self.client, self.arguments.refresh_interval)?;

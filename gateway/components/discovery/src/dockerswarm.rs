@@ -73,10 +73,14 @@ pub enum Role {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "refresh_interval",
+                "must be greater than 0",
+            ));
         }
         let host = Host::parse(&self.host);
-        host.map(drop).map_err(|why| ("host", why))
+        host.map(drop)
+            .map_err(|why| ArgumentError::new("host", why))
     }
 
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
@@ -162,7 +166,8 @@ impl Swarm {
         let answer = self
             .host
             .open(&self.client, &path, self.arguments.refresh_interval);
-        let (head, body) = answer.await.map_err(failed)?.into_parts();
+        let answer = answer.await.map_err(|error| failed(error.to_string()))?;
+        let (head, body) = answer.into_parts();
         let body = Limited::new(body, SOURCE_BYTES_MAX).collect().await;
         let body = body.map_err(|error| failed(error.to_string()))?.to_bytes();
         let answer = serde_json::from_slice::<Value>(&body);

@@ -77,7 +77,7 @@ pub struct Filter {
 impl Filter {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.values.is_empty() {
-            Err(("values", "must not be empty".to_owned()))
+            Err(ArgumentError::new("values", "must not be empty"))
         } else {
             Ok(())
         }
@@ -119,12 +119,16 @@ impl TargetSource for Ec2 {
         let session = self.aws.session().await?;
         let zones = self.zones(&session).await;
         let found = self.instances(&session, &zones).await;
-        Ok(found.inspect_err(|_| self.aws.forget())?)
+        found.inspect_err(|_| self.aws.forget())
     }
 }
 
 impl Ec2 {
-    async fn instances(&self, session: &Session, zones: &Zones) -> Result<Vec<Target>, String> {
+    async fn instances(
+        &self,
+        session: &Session,
+        zones: &Zones,
+    ) -> Result<Vec<Target>, ComponentError> {
         let mut targets = Vec::new();
         let mut next = String::new();
         while targets.len() <= TARGETS_MAX {
@@ -186,7 +190,7 @@ impl Ec2 {
         session: &Session,
         action: &str,
         parameters: Vec<(String, &str)>,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, ComponentError> {
         let question = url::form_urlencoded::Serializer::new(String::new())
             .append_pair("Action", action)
             .append_pair("Version", VERSION)
@@ -203,9 +207,10 @@ impl Ec2 {
                 answer.status(),
                 text(&error["Code"]),
                 text(&error["Message"])
-            ));
+            )
+            .into());
         }
-        said.map_err(|why| format!("invalid EC2 response to {action}: {why}"))
+        Ok(said.map_err(|why| format!("invalid EC2 response to {action}: {why}"))?)
     }
 }
 

@@ -27,7 +27,7 @@ use common::{
 };
 use engine::{
     discovery::{SOURCE_BYTES_MAX, Source, Target, parse_json, parse_yaml},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use prometheus_client::metrics::counter::Counter;
 use tokio_util::sync::CancellationToken;
@@ -58,22 +58,25 @@ impl Arguments {
     ///
     /// # Errors
     /// Fails if a path or the interval is invalid.
-    pub fn new(files: Vec<String>, refresh_interval: Duration) -> Result<Self, String> {
+    pub fn new(files: Vec<String>, refresh_interval: Duration) -> Result<Self, ArgumentError> {
         let arguments = Self {
             files,
             refresh_interval,
         };
-        let checked = arguments.check();
-        checked.map_err(|(argument, why)| format!("{argument} {why}"))?;
+        arguments.check()?;
         Ok(arguments)
     }
 
     fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "refresh_interval",
+                "must be greater than 0",
+            ));
         }
         for file in &self.files {
-            Pattern::new(file).map_err(|why| ("files", format!("contains {file:?}, {why}")))?;
+            Pattern::new(file)
+                .map_err(|why| ArgumentError::new("files", format!("contains {file:?}, {why}")))?;
         }
         Ok(())
     }
@@ -89,9 +92,9 @@ struct Pattern {
 }
 
 impl Pattern {
-    fn new(text: &str) -> Result<Self, String> {
+    fn new(text: &str) -> Result<Self, ComponentError> {
         if !is_json(text) && !is_yaml(text) {
-            return Err("which does not end with .json, .yml or .yaml".to_owned());
+            return Err("which does not end with .json, .yml or .yaml".into());
         }
         let known = text.split(['*', '?', '[', '{', '\\']).next();
         let folder = match known.and_then(|known| known.rsplit_once('/')) {
@@ -149,7 +152,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let errors = counter(
             &ctx,
             "prometheus_sd_file_read_errors",
@@ -165,7 +168,7 @@ impl graph::Component for Component {
         self.finder.exports()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         tokio::select! {
             () = stop.cancelled() => Ok(()),
             never = self.search.follow(&self.finder) => match never {},
@@ -189,7 +192,7 @@ impl Search {
     /// Fails if a path is invalid.
     pub fn new(arguments: Arguments, id: Arc<str>, errors: Counter) -> Result<Self, String> {
         let patterns = arguments.files.iter().map(|file| Pattern::new(file));
-        let patterns: Result<Vec<Pattern>, String> = patterns.collect();
+        let patterns: Result<Vec<Pattern>, _> = patterns.collect();
         Ok(Self {
             patterns: patterns.map_err(|why| format!("files: a path {why}"))?,
             found: Mutex::default(),

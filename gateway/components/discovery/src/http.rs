@@ -48,20 +48,22 @@ impl Arguments {
         url: String,
         refresh_interval: Duration,
         client: HttpClientArguments,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ArgumentError> {
         let arguments = Self {
             client,
             refresh_interval,
             url,
         };
-        let checked = arguments.check().and(arguments.place().map(drop));
-        checked.map_err(|(argument, why)| format!("{argument} {why}"))?;
+        arguments.check().and(arguments.place().map(drop))?;
         Ok(arguments)
     }
 
     fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
-            Err(("refresh_interval", "must be greater than 0".to_owned()))
+            Err(ArgumentError::new(
+                "refresh_interval",
+                "must be greater than 0",
+            ))
         } else {
             Ok(())
         }
@@ -70,15 +72,17 @@ impl Arguments {
     /// An invalid URL is only a warning, so that an unset environment variable does not break the
     /// rest of the configuration.
     fn warnings(&self) -> Option<(&'static str, String)> {
-        let (argument, why) = self.place().err()?;
+        let ArgumentError { argument, message } = self.place().err()?;
         Some((
             argument,
-            format!("{why}; no targets are discovered until the URL is fixed"),
+            format!("{message}; no targets are discovered until the URL is fixed"),
         ))
     }
 
     fn place(&self) -> Result<(Uri, HttpClientArguments), ArgumentError> {
-        self.client.at(&self.url).map_err(|why| ("url", why))
+        self.client
+            .at(&self.url)
+            .map_err(|why| ArgumentError::new("url", why))
     }
 }
 
@@ -86,7 +90,7 @@ impl Arguments {
 #[derive(Debug)]
 pub struct Http {
     arguments: Arguments,
-    url: Result<Uri, String>,
+    url: Result<Uri, ArgumentError>,
     client: HttpClient,
 }
 
@@ -100,7 +104,7 @@ impl TargetSource for Http {
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let (url, client) = match arguments.place() {
             Ok((url, client)) => (Ok(url), client),
-            Err((argument, why)) => (Err(format!("{argument} {why}")), arguments.client.clone()),
+            Err(error) => (Err(error), arguments.client.clone()),
         };
         Ok(Self {
             client: HttpClient::new(&client)?,
@@ -120,7 +124,7 @@ impl TargetSource for Http {
         if let Ok(value) = HeaderValue::from_str(&seconds) {
             headers.insert(INTERVAL_HEADER, value);
         }
-        let url = self.url.as_ref().map_err(String::clone)?;
+        let url = self.url.as_ref().map_err(Clone::clone)?;
         let answer = self
             .client
             .get_whole(url, &headers, Duration::MAX, SOURCE_BYTES_MAX);

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use common::blocks::http_client::HttpClient;
-use engine::discovery::{SOURCE_BYTES_MAX, Target, join_host_port, sanitize};
+use engine::{
+    discovery::{SOURCE_BYTES_MAX, Target, join_host_port, sanitize},
+    graph::ComponentError,
+};
 use http::{HeaderMap, HeaderValue, Uri, header};
 use serde_json::Value;
 
@@ -11,11 +14,11 @@ use serde_json::Value;
 ///
 /// # Errors
 /// Fails if the request fails or the response is not JSON.
-pub(super) async fn ask(client: &HttpClient, url: &Uri) -> Result<Value, String> {
+pub(super) async fn ask(client: &HttpClient, url: &Uri) -> Result<Value, ComponentError> {
     let json = HeaderValue::from_static("application/json");
     let headers = HeaderMap::from_iter([(header::ACCEPT, json)]);
     let answer = client.get_whole(url, &headers, Duration::MAX, SOURCE_BYTES_MAX);
-    read(url, &answer.await?)
+    Ok(read(url, &answer.await?)?)
 }
 
 /// Parses a JSON response.

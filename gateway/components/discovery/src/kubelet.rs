@@ -44,10 +44,15 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "refresh_interval",
+                "must be greater than 0",
+            ));
         }
         let place = self.client.at(&self.url);
-        place.map(drop).map_err(|why| ("url", why))
+        place
+            .map(drop)
+            .map_err(|why| ArgumentError::new("url", why))
     }
 }
 

@@ -28,7 +28,7 @@ use common::{
     },
     meters::counter,
 };
-use engine::graph::{self, ComponentContext};
+use engine::graph::{self, ComponentContext, ComponentError};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
@@ -114,7 +114,7 @@ impl Arguments {
             let why = format!(
                 "has more than {NAMESPACES_MAX} names; leave it empty to watch all namespaces"
             );
-            return Err(("namespaces", why));
+            return Err(ArgumentError::new("namespaces", why));
         }
         Ok(())
     }
@@ -181,7 +181,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             search: Search::new(arguments)?,
             failures: counter(
@@ -198,7 +198,7 @@ impl graph::Component for Component {
         self.finder.exports()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let events = |kind| self.events(kind);
         let meters = Meters {
             failures: self.failures.clone(),

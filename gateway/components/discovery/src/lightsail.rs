@@ -51,7 +51,7 @@ impl TargetSource for Lightsail {
     const FAILURES: &'static str = "prometheus_sd_lightsail_failures";
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
-        Ok(Aws::new(arguments.account, LIGHTSAIL).map(Self)?)
+        Aws::new(arguments.account, LIGHTSAIL).map(Self)
     }
 
     fn refresh_interval(&self) -> Duration {
@@ -61,12 +61,12 @@ impl TargetSource for Lightsail {
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let session = self.0.session().await?;
         let found = self.instances(&session).await;
-        Ok(found.inspect_err(|_| self.0.forget())?)
+        found.inspect_err(|_| self.0.forget())
     }
 }
 
 impl Lightsail {
-    async fn instances(&self, session: &Session) -> Result<Vec<Target>, String> {
+    async fn instances(&self, session: &Session) -> Result<Vec<Target>, ComponentError> {
         let mut targets = Vec::new();
         let mut question = json!({});
         while targets.len() <= TARGETS_MAX {
@@ -85,7 +85,7 @@ impl Lightsail {
         Ok(targets)
     }
 
-    async fn ask(&self, session: &Session, question: &Value) -> Result<Value, String> {
+    async fn ask(&self, session: &Session, question: &Value) -> Result<Value, ComponentError> {
         let wanted = HeaderValue::from_static("Lightsail_20161128.GetInstances");
         let headers = HeaderMap::from_iter([(TARGET, wanted)]);
         let head = ("application/x-amz-json-1.1", headers);
@@ -99,9 +99,10 @@ impl Lightsail {
                 "Lightsail returned {}: {} {why}",
                 answer.status(),
                 text(&error["__type"])
-            ));
+            )
+            .into());
         }
-        said.map_err(|error| format!("invalid Lightsail response: {error}"))
+        Ok(said.map_err(|error| format!("invalid Lightsail response: {error}"))?)
     }
 }
 

@@ -50,25 +50,30 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "refresh_interval",
+                "must be greater than 0",
+            ));
         }
         if self.servers.is_empty() {
-            return Err(("servers", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("servers", "must not be empty"));
         }
         for server in &self.servers {
             let place = self.client.at(server);
-            place.map_err(|why| ("servers", format!("contains an entry that {why}")))?;
+            place.map_err(|why| {
+                ArgumentError::new("servers", format!("contains an entry that {why}"))
+            })?;
         }
         let tokens = [!self.token().is_empty(), !self.auth_token_file.is_empty()];
         match tokens {
-            [true, true] => Err((
+            [true, true] => Err(ArgumentError::new(
                 "auth_token",
-                "and auth_token_file are mutually exclusive; set only one".to_owned(),
+                "and auth_token_file are mutually exclusive; set only one",
             )),
             [false, false] => Ok(()),
-            _ if self.client.has_credentials() => Err((
+            _ if self.client.has_credentials() => Err(ArgumentError::new(
                 "auth_token",
-                "and other authentication methods are mutually exclusive; set only one".to_owned(),
+                "and other authentication methods are mutually exclusive; set only one",
             )),
             _ => Ok(()),
         }
@@ -97,7 +102,7 @@ impl TargetSource for Marathon {
         let server = |text: &String| {
             let (url, client) = arguments.client.at(text)?;
             let url = below(&url, "/v2/apps/", &[("embed", "apps.tasks")])?;
-            Ok::<_, String>((url, HttpClient::new(&client)?))
+            Ok::<_, ComponentError>((url, HttpClient::new(&client)?))
         };
         let servers = arguments
             .servers

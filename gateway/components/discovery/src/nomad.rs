@@ -50,10 +50,15 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "refresh_interval",
+                "must be greater than 0",
+            ));
         }
         let place = self.client.at(&self.server);
-        place.map(drop).map_err(|why| ("server", why))
+        place
+            .map(drop)
+            .map_err(|why| ArgumentError::new("server", why))
     }
 }
 
@@ -110,7 +115,7 @@ impl TargetSource for Nomad {
 }
 
 impl Nomad {
-    async fn ask(&self, path: &str, namespace: &str) -> Result<Value, String> {
+    async fn ask(&self, path: &str, namespace: &str) -> Result<Value, ComponentError> {
         let mut parameters = vec![
             ("namespace", namespace),
             ("region", &*self.arguments.region),

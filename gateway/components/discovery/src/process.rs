@@ -82,7 +82,10 @@ pub struct DiscoverConfig {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
-            Err(("refresh_interval", "must be greater than 0".to_owned()))
+            Err(ArgumentError::new(
+                "refresh_interval",
+                "must be greater than 0",
+            ))
         } else {
             Ok(())
         }

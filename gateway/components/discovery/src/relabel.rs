@@ -19,7 +19,7 @@ use std::{
 use common::blocks::rule::{self, RuleBlock};
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     relabel::{Rules, Scratch},
 };
 use protos::prometheus::LabelSet;
@@ -58,7 +58,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let rules = rule::compile(&arguments.rules)?;
         let memory = ctx.reload_state::<Mutex<Cache>>();
         let mut memory = memory.lock().unwrap_or_else(PoisonError::into_inner);

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use common::meters::counter;
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::timeout;
@@ -31,7 +31,7 @@ pub trait TargetSource: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     /// Fails if the arguments are invalid.
-    fn new(arguments: Self::Arguments) -> Result<Self, graph::ComponentError>;
+    fn new(arguments: Self::Arguments) -> Result<Self, ComponentError>;
 
     /// The refresh interval. Also the timeout, if it exceeds ten seconds.
     fn refresh_interval(&self) -> Duration;
@@ -40,13 +40,13 @@ pub trait TargetSource: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     /// Fails if the source cannot be queried.
-    fn targets(&self) -> impl Future<Output = Result<Vec<Target>, graph::ComponentError>> + Send;
+    fn targets(&self) -> impl Future<Output = Result<Vec<Target>, ComponentError>> + Send;
 
     /// Fetches the targets with a timeout.
     ///
     /// # Errors
     /// See [`TargetSource::targets`]. Also fails on a timeout.
-    fn ask(&self) -> impl Future<Output = Result<Vec<Target>, graph::ComponentError>> + Send {
+    fn ask(&self) -> impl Future<Output = Result<Vec<Target>, ComponentError>> + Send {
         let limit = self.refresh_interval().max(REFRESH_TIMEOUT);
         let late = move |_| Err(format!("refresh timed out after {limit:?}").into());
         async move {
@@ -68,10 +68,7 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
     type Arguments = S::Arguments;
     type Exports = Exports;
 
-    fn build(
-        arguments: S::Arguments,
-        ctx: ComponentContext,
-    ) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: S::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             source: S::new(arguments)?,
             failures: counter(&ctx, S::FAILURES, "Target refreshes that failed"),
@@ -83,7 +80,7 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
         self.finder.exports()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         every(self.source.refresh_interval(), stop, || self.refresh()).await;
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use common::receivers::loki::{metadata, time};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     ledger::Outcome,
     telemetry::SHOWN,
 };
@@ -30,7 +30,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(_: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(_: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self { ctx })
     }
 

@@ -64,7 +64,7 @@ use engine::{
         Batch, ConsumeFuture, Consumer, Effects, Loki, Payload, Refusal, Signal, Staged, Tenant,
     },
     delivery::Backlog,
-    graph::{self, ComponentContext, Fanout},
+    graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use limit::BlockingLimit;
 use line::Line;
@@ -186,7 +186,7 @@ pub enum StageBlock {
 }
 
 impl StageBlock {
-    fn build(&self, builder: &mut StageBuilder) -> Result<Box<dyn Stage>, String> {
+    fn build(&self, builder: &mut StageBuilder) -> Result<Box<dyn Stage>, ComponentError> {
         Ok(match self {
             Self::Cri(stage) => Box::new(stage.build(builder)),
             Self::Decolorize(stage) => Box::new(stage.clone()),
@@ -263,7 +263,7 @@ impl JoinScope {
 struct Pipeline(Vec<Box<dyn Stage>>);
 
 impl Pipeline {
-    fn new(blocks: &[StageBlock], builder: &mut StageBuilder) -> Result<Self, String> {
+    fn new(blocks: &[StageBlock], builder: &mut StageBuilder) -> Result<Self, ComponentError> {
         let stages = blocks.iter().map(|block| block.build(builder));
         stages.collect::<Result<_, _>>().map(Self)
     }
@@ -293,7 +293,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let mut builder = StageBuilder::new(&ctx);
         Ok(Self {
             pipeline: Pipeline::new(&arguments.stages, &mut builder)?,
@@ -317,7 +317,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.custom.keep(&self.metrics);
         let work = |key, queue| Worker::new(self.clone(), key, queue).run(stop.clone());
         Ok(self.backlog.run(stop.clone(), work).await?)

@@ -84,7 +84,7 @@ impl Arguments {
         if (0.0..=1.0).contains(&self.rate) {
             Ok(())
         } else {
-            Err(("rate", "must be between 0 and 1".to_owned()))
+            Err(ArgumentError::new("rate", "must be between 0 and 1"))
         }
     }
 }

@@ -30,7 +30,7 @@ use encode::Encoder;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Loki, QueueKey, Refusal, Signal, Staged, Tenant},
     delivery::{Family, QueueName, Sender, admit},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::try_join_all;
 use metrics::WriteMetrics;
@@ -62,7 +62,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let queues = arguments.queues(ctx.id())?;
         let mut endpoints: Vec<EndpointSender> = Vec::new();
         let pauses = Arc::default();
@@ -104,7 +104,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let shutdown = self.ctx.services().shutdown();
         shutdown.set_timeout(self.ctx.id(), self.drain_timeout);
         let runs = self

@@ -7,6 +7,7 @@ use common::{
     kafka::{Access, with_password},
     sigv4::Signer,
 };
+use engine::graph::ComponentError;
 use kafka::sasl::{Sasl, Tokens};
 use syntax::Secret;
 
@@ -140,23 +141,23 @@ impl Authentication {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.kerberos.is_some() {
             let why = "is not supported; use sasl with \"SCRAM-SHA-512\", or client certificates";
-            return Err(("kerberos", why.to_owned()));
+            return Err(ArgumentError::new("kerberos", why));
         }
         if self.plaintext.is_some() && self.sasl.is_some() {
-            return Err((
+            return Err(ArgumentError::new(
                 "plaintext",
-                "and sasl are mutually exclusive; set only one".into(),
+                "and sasl are mutually exclusive; set only one",
             ));
         }
         match &self.sasl {
-            Some(sasl) => sasl.check().map_err(|why| ("sasl", why)),
+            Some(sasl) => sasl.check().map_err(|why| ArgumentError::new("sasl", why)),
             None => Ok(()),
         }
     }
 
-    fn sasl(&self) -> Result<Option<Sasl>, String> {
+    fn sasl(&self) -> Result<Option<Sasl>, ComponentError> {
         if let Some(Plaintext { username, password }) = &self.plaintext {
-            return with_password("PLAIN", username, password.expose()).map(Some);
+            return Ok(with_password("PLAIN", username, password.expose()).map(Some)?);
         }
         self.sasl.as_ref().map(SaslBlock::sasl).transpose()
     }
@@ -176,10 +177,14 @@ impl SaslBlock {
         }
     }
 
-    fn sasl(&self) -> Result<Sasl, String> {
+    fn sasl(&self) -> Result<Sasl, ComponentError> {
         let Some(AwsMsk { region }) = self.aws_msk.as_ref().filter(|_| self.mechanism == AWS)
         else {
-            return with_password(&self.mechanism, &self.username, self.password.expose());
+            return Ok(with_password(
+                &self.mechanism,
+                &self.username,
+                self.password.expose(),
+            )?);
         };
         let signer = Arc::new(Signer::of(region, "kafka-cluster", None)?);
         let url = format!("https://kafka.{region}.amazonaws.com/?Action=kafka-cluster%3AConnect");
@@ -203,10 +208,10 @@ pub(super) fn access(
     authentication: &Authentication,
     tls: Option<&ClientTlsBlock>,
     idle_timeout: Duration,
-) -> Result<Access, String> {
+) -> Result<Access, ComponentError> {
     let tls = tls.or(authentication.tls.as_ref());
     let tls = tls.filter(|tls| !tls.insecure);
-    let tls = tls.map(|tls| Ok::<_, String>((tls.client(&[])?, tls.server_name())));
+    let tls = tls.map(|tls| Ok::<_, ComponentError>((tls.client(&[])?, tls.server_name())));
     Ok(Access {
         tls: tls.transpose()?,
         sasl: authentication.sasl()?,

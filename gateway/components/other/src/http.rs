@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use common::blocks::server_tls::Tls;
 use engine::{
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{
         gate::{Hold, Lock},
         tls::ServerTls,
@@ -84,9 +84,9 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let tls = arguments.tls.as_ref().map(Tls::server).transpose();
-        let tls = tls.map_err(|error| format!("tls: {error}"))?;
+        let tls = tls.context("tls")?;
         Ok(Self {
             hold: ctx.services().gate().hold(),
             tls: tls.map(Arc::new),
@@ -98,7 +98,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.hold.apply(self.tls.clone(), self.lock.clone());
         // The hold is released on drop rather than on stop, so authentication stays enforced until
         // the next instance takes over.

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use engine::graph::{self, ComponentContext};
+use engine::graph::{self, ComponentContext, ComponentError};
 use tokio_util::sync::CancellationToken;
 
 /// The `livedebugging` block.
@@ -34,7 +34,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             enabled: arguments.enabled,
             ctx,
@@ -45,7 +45,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let live = self.ctx.services().live_debugging();
         live.allow(self.enabled);
         stop.cancelled().await;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use common::receivers::loki::{LogsReceiver, fanout};
 use engine::{
     batch::{Entry, Labels, Loki, Payload, Stream},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     telemetry::{Format, Level, LogSettings, OwnLine, SERVICE_NAME, WantedLines},
 };
 use tokio_util::sync::CancellationToken;
@@ -66,7 +66,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let Arguments {
             level,
             format,
@@ -84,7 +84,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let logs = self.ctx.services().logs();
         logs.apply(self.settings);
         if self.own.is_empty() {

@@ -19,9 +19,12 @@ mod meters;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::blocks::http_client::{HttpClient, HttpClientArguments, url};
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments, url},
+};
 use engine::{
-    graph::{self, ComponentContext, Health},
+    graph::{self, ComponentContext, ComponentError, Health},
     services::RemoteGraphHandle,
 };
 use tokio_util::sync::CancellationToken;
@@ -66,9 +69,12 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.poll_frequency < POLL_FREQUENCY_MIN {
-            return Err(("poll_frequency", "must be at least \"10s\"".to_owned()));
+            return Err(ArgumentError::new(
+                "poll_frequency",
+                "must be at least \"10s\"",
+            ));
         }
         if let Some(name) = self
             .attributes
@@ -77,10 +83,10 @@ impl Arguments {
         {
             let reason =
                 format!("has {name:?}, and names that begin with \"collector.\" are reserved");
-            return Err(("attributes", reason));
+            return Err(ArgumentError::new("attributes", reason));
         }
         if !self.url.is_empty() {
-            url(&self.url).map_err(|reason| ("url", reason))?;
+            url(&self.url).map_err(|reason| ArgumentError::new("url", reason))?;
         }
         Ok(())
     }
@@ -117,7 +123,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // The new instance acquires its hold before the old one releases it, so a reload does not
         // stop the remote configuration.
         let wants = !arguments.url.is_empty();
@@ -134,7 +140,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let Some(beside) = self.beside.clone() else {
             stop.cancelled().await;
             return Ok(());

@@ -33,7 +33,7 @@ use self::endpoint::Endpoint;
 pub use self::jaeger::JaegerRemote;
 use engine::{
     batch::{Otlp, Payload},
-    graph::{self, ComponentContext, ConsumerHandle, Fanout},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle, Fanout},
     telemetry::{Sampling, is_sampled, resource},
 };
 
@@ -90,7 +90,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let ports = arguments.write_to.iter().map(|handle| handle.0.clone());
         if let Some(remote) = arguments.jaeger_remote() {
             remote.uri()?;
@@ -107,7 +107,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         if self.own.is_empty() && self.endpoint.is_none() {
             // There is no destination, so no spans are recorded.
             stop.cancelled().await;

@@ -8,7 +8,7 @@ use std::{fmt::Write as _, io::Write as _, sync::Arc};
 
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, ComponentContext, Health},
+    graph::{self, ComponentContext, ComponentError, Health},
     ledger::Outcome,
 };
 use protos::prometheus::{Labels, NAME, SeriesView, series};
@@ -45,7 +45,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             format: arguments.format,
             ctx,

@@ -27,6 +27,7 @@ mod sharding;
 use std::sync::Arc;
 
 use common::{
+    ArgumentError,
     blocks::http_server::{GrpcServer, HttpServer},
     entrance::PushIngest,
     sharding::{Clustering, ShardRouter},
@@ -35,7 +36,7 @@ use common::{
 use engine::{
     batch::Signal,
     delivery::Intake,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use protos::prometheus::Version;
 use service::Service;
@@ -103,10 +104,13 @@ impl Message {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.accepted_remote_write_protobuf_messages.is_empty() {
             let why = "must contain at least one message";
-            return Err(("accepted_remote_write_protobuf_messages", why.to_owned()));
+            return Err(ArgumentError::new(
+                "accepted_remote_write_protobuf_messages",
+                why,
+            ));
         }
         Ok(())
     }
@@ -127,7 +131,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
         arguments.http.server()?;
         Ok(Self { arguments, ctx })
@@ -137,7 +141,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (http, tenant) = (&self.arguments.http, self.arguments.tenant.as_ref());
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
         let clustering = self.arguments.clustering.as_ref();
@@ -154,6 +158,6 @@ impl graph::Component for Component {
         let _registration = router.as_ref().map(ShardRouter::register);
         let entrance = PushIngest::new(&self.ctx, Signal::Metrics, http, tenant, outputs)?;
         let service = Service::new(&self.arguments, entrance, router, &self.ctx);
-        Ok(http.serve(&self.ctx, service, stop).await?)
+        http.serve(&self.ctx, service, stop).await
     }
 }

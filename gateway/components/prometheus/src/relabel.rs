@@ -29,6 +29,7 @@ use std::{
 };
 
 use common::{
+    ArgumentError,
     blocks::rule::{self, RuleBlock},
     meters,
 };
@@ -67,14 +68,14 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let has_ttl = !self.cache_ttl.is_zero();
         if has_ttl == (self.max_cache_size > 0) {
             let why = "and cache_ttl are mutually exclusive: exactly one must be greater than 0";
-            return Err(("max_cache_size", why.to_owned()));
+            return Err(ArgumentError::new("max_cache_size", why));
         }
         if has_ttl && self.cache_ttl < TTL_MIN {
-            return Err(("cache_ttl", "must be at least a minute".to_owned()));
+            return Err(ArgumentError::new("cache_ttl", "must be at least a minute"));
         }
         Ok(())
     }

@@ -35,7 +35,7 @@ use engine::{
         Staged, offload,
     },
     delivery::{self, Endpoints, Family, Pauses, QueueName, Sender, Settings, admit},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::try_join_all;
 use metrics::{EndpointMetrics, InputMetrics, raise};
@@ -76,7 +76,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let mut routes: Vec<Route> = Vec::new();
         let keys = arguments.keys();
         let known = keys.iter().zip(&arguments.endpoints);
@@ -120,7 +120,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.warn();
         let senders = self
             .endpoints()
@@ -143,7 +143,7 @@ impl Endpoint {
         (endpoint, key): (&arguments::Endpoint, &str),
         queue: QueueName,
         ctx: &ComponentContext,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         let sizes = endpoint.queue_config.sizes();
         let (name, url) = (engine::delivery::Endpoint::shown(key), endpoint.address());
         let meters =

@@ -34,13 +34,14 @@ mod target;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use common::{
+    ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     scrape::{schedule, status::Statuses},
     sharding::{Clustering, HandoffInbox},
 };
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext, Health},
+    graph::{self, ComponentContext, ComponentError, Health},
     relabel::Rules,
 };
 use failures::FailureLog;
@@ -217,56 +218,62 @@ impl Default for Arguments {
 }
 
 impl Arguments {
-    pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
+    pub(super) fn check(&self) -> Result<(), ArgumentError> {
         if self.scrape_interval.is_zero() {
-            return Err(("scrape_interval", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "scrape_interval",
+                "must be greater than 0",
+            ));
         }
         if self.scrape_timeout.is_zero() || self.scrape_timeout > self.scrape_interval {
             let why = "must be greater than 0 and not above scrape_interval";
-            return Err(("scrape_timeout", why.to_owned()));
+            return Err(ArgumentError::new("scrape_timeout", why));
         }
         if !matches!(self.scheme.as_str(), "http" | "https") {
-            return Err(("scheme", "must be \"http\" or \"https\"".to_owned()));
+            return Err(ArgumentError::new(
+                "scheme",
+                "must be \"http\" or \"https\"",
+            ));
         }
         if self.enable_protobuf_negotiation && self.scrape_protocols != Protocol::DEFAULT {
             let why = "and scrape_protocols are mutually exclusive; use scrape_protocols";
-            return Err(("enable_protobuf_negotiation", why.to_owned()));
+            return Err(ArgumentError::new("enable_protobuf_negotiation", why));
         }
         self.check_protocols()?;
         self.check_escaping()
     }
 
-    fn check_protocols(&self) -> Result<(), (&'static str, String)> {
+    fn check_protocols(&self) -> Result<(), ArgumentError> {
         let protocols = &self.scrape_protocols;
         if protocols.contains(&Protocol::Unset) {
             let why = "must not contain an empty string";
-            return Err(("scrape_protocols", why.to_owned()));
+            return Err(ArgumentError::new("scrape_protocols", why));
         }
         if let Some(twice) =
             (1..protocols.len()).find(|at| protocols[..*at].contains(&protocols[*at]))
         {
             let why = format!("contains {:?} twice", protocols[twice].as_str());
-            return Err(("scrape_protocols", why));
+            return Err(ArgumentError::new("scrape_protocols", why));
         }
         if self.wants_native() && !self.protocols().contains(&Protocol::Proto) {
             let why = "must include PrometheusProto to scrape native histograms";
-            return Err(("scrape_protocols", why.to_owned()));
+            return Err(ArgumentError::new("scrape_protocols", why));
         }
         Ok(())
     }
 
-    fn check_escaping(&self) -> Result<(), (&'static str, String)> {
+    fn check_escaping(&self) -> Result<(), ArgumentError> {
         const ARGUMENT: &str = "metric_name_escaping_scheme";
         match (self.escaping(), self.metric_name_validation_scheme) {
             ("underscores" | "dots" | "values", _) | ("allow-utf-8", Validation::Utf8) => Ok(()),
             ("allow-utf-8", Validation::Legacy) => {
                 let why =
                     "is \"allow-utf-8\", which needs metric_name_validation_scheme = \"utf8\"";
-                Err((ARGUMENT, why.to_owned()))
+                Err(ArgumentError::new(ARGUMENT, why))
             }
             _ => {
                 let why = "must be \"allow-utf-8\", \"underscores\", \"dots\" or \"values\"";
-                Err((ARGUMENT, why.to_owned()))
+                Err(ArgumentError::new(ARGUMENT, why))
             }
         }
     }
@@ -326,7 +333,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let (targets, faults) = target::resolve(&arguments, ctx.id());
         Ok(Self {
             client: HttpClient::new(&arguments.client)?,
@@ -353,7 +360,7 @@ impl graph::Component for Component {
         self.statuses.down()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let kept: Arc<Kept> = self.ctx.reload_state();
         let failures = self.failure_log().await;
         let (client, rules) = (self.client.clone(), Rules::default());

@@ -30,14 +30,14 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    clock,
+    ArgumentError, clock,
     meters::{counter, gauge},
     scrape::outlet::Outlet,
 };
 use engine::{
     batch::{Batch, Codec, Content, Context, Payload, Profile, Pyroscope, offload},
     discovery::Target,
-    graph::{self, ComponentContext, Health},
+    graph::{self, ComponentContext, ComponentError, Health},
 };
 use profiler::{Demangle, Profiler, Snapshot};
 use profiles::{Look, Made};
@@ -211,12 +211,15 @@ pub struct DebugInfo {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.collect_interval < Duration::from_secs(1) {
-            return Err(("collect_interval", "must be at least a second".to_owned()));
+            return Err(ArgumentError::new(
+                "collect_interval",
+                "must be at least a second",
+            ));
         }
         if self.sample_rate == 0 {
-            return Err(("sample_rate", "must be above zero".to_owned()));
+            return Err(ArgumentError::new("sample_rate", "must be above zero"));
         }
         const MODES: [&str; 5] = ["", "none", "label", "stackframe", "both"];
         if !MODES.contains(&&*self.comm) {
@@ -224,7 +227,7 @@ impl Arguments {
                 "invalid comm mode {:?}, valid values are: \"none\", \"label\", \"stackframe\", \"both\"",
                 self.comm
             );
-            return Err(("comm", why));
+            return Err(ArgumentError::new("comm", why));
         }
         Ok(())
     }
@@ -317,7 +320,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             targets: Targets::new(&arguments.targets, !arguments.targets_only),
             arguments,
@@ -341,7 +344,7 @@ impl graph::Component for Component {
         all.collect()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (id, useless) = (self.ctx.id(), self.targets.useless);
         if useless > 0 {
             tracing::warn!(

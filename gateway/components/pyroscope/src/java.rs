@@ -40,11 +40,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{meters::counter, scrape::outlet::Outlet};
+use common::{ArgumentError, meters::counter, scrape::outlet::Outlet};
 use engine::{
     batch::{Batch, Codec, Content, Context, Labels, Payload, Profile, Pyroscope},
     discovery::Target,
-    graph::{self, ComponentContext, Health},
+    graph::{self, ComponentContext, ComponentError, Health},
 };
 use futures::future::join_all;
 use profiler::Profiler;
@@ -131,21 +131,19 @@ pub struct ProfilingConfig {
     tlab: bool,
 }
 
-type Wrong = (&'static str, String);
-
 impl ProfilingConfig {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.interval < Duration::from_secs(1) {
-            return Err(("interval", "must be at least a second".to_owned()));
+            return Err(ArgumentError::new("interval", "must be at least a second"));
         }
         if !self.custom_arguments.is_empty() {
             return Ok(());
         }
         if self.sample_rate == 0 {
-            return Err(("sample_rate", "must be above zero".to_owned()));
+            return Err(ArgumentError::new("sample_rate", "must be above zero"));
         }
         if self.tlab && self.alloc.is_empty() {
-            Err(("tlab", "needs alloc".to_owned()))
+            Err(ArgumentError::new("tlab", "needs alloc"))
         } else {
             Ok(())
         }
@@ -174,10 +172,10 @@ impl ProfilingConfig {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.dist.is_empty() || PathBuf::from(&self.dist).is_absolute() {
             true => Ok(()),
-            false => Err(("dist", "must be an absolute path".to_owned())),
+            false => Err(ArgumentError::new("dist", "must be an absolute path")),
         }
     }
 
@@ -210,7 +208,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self { arguments, ctx })
     }
 
@@ -218,7 +216,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let arguments = &self.arguments;
         let processes = arguments.processes();
         let profiler = if processes.is_empty() {

@@ -39,7 +39,7 @@ use common::{
 };
 use engine::{
     batch::Signal,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use push::Depth;
 use service::Service;
@@ -80,7 +80,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load certificates here so that an invalid one fails the reload.
         arguments.http.server()?;
         Ok(Self { arguments, ctx })
@@ -90,7 +90,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (http, tenant) = (&self.arguments.http, self.arguments.tenant.as_ref());
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
         let entrance = PushIngest::new(&self.ctx, Signal::Profiles, http, tenant, outputs)?;
@@ -99,8 +99,7 @@ impl graph::Component for Component {
         } else {
             Depth::Ends
         };
-        Ok(http
-            .serve(&self.ctx, Service { entrance, depth }, stop)
-            .await?)
+        http.serve(&self.ctx, Service { entrance, depth }, stop)
+            .await
     }
 }

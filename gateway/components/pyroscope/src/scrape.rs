@@ -23,13 +23,14 @@ mod target;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use common::{
+    ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     scrape::{schedule, status::Statuses},
     sharding::Clustering,
 };
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use job::{Job, Pool};
 use syntax::Object;
@@ -80,15 +81,21 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.scrape_interval.is_zero() {
-            return Err(("scrape_interval", "must be above zero".to_owned()));
+            return Err(ArgumentError::new("scrape_interval", "must be above zero"));
         }
         if self.scrape_timeout.is_zero() {
-            return Err(("scrape_timeout", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "scrape_timeout",
+                "must be greater than 0",
+            ));
         }
         if !matches!(self.scheme.as_str(), "http" | "https") {
-            return Err(("scheme", "must be \"http\" or \"https\"".to_owned()));
+            return Err(ArgumentError::new(
+                "scheme",
+                "must be \"http\" or \"https\"",
+            ));
         }
         if !self.profiling_config.kinds().iter().any(|kind| kind.lasts) {
             return Ok(());
@@ -96,7 +103,7 @@ impl Arguments {
         const SECOND: Duration = Duration::from_secs(1);
         if self.scrape_interval < 2 * SECOND {
             let why = "must be at least 2 seconds when using delta profiling";
-            return Err(("scrape_interval", why.to_owned()));
+            return Err(ArgumentError::new("scrape_interval", why));
         }
         let longest = self.scrape_interval - SECOND;
         let why = match self.delta_profiling_duration {
@@ -108,7 +115,7 @@ impl Arguments {
             }
             _ => return Ok(()),
         };
-        Err(("delta_profiling_duration", why.to_owned()))
+        Err(ArgumentError::new("delta_profiling_duration", why))
     }
 }
 
@@ -131,7 +138,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let (targets, faults) = target::resolve(&arguments);
         Ok(Self {
             client: HttpClient::new(&arguments.client)?,
@@ -154,7 +161,7 @@ impl graph::Component for Component {
         self.statuses.down()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let pool: Arc<Pool> = self.ctx.reload_state();
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
         let job = Arc::new(Job::new(self.client.clone(), outputs, &self.ctx));

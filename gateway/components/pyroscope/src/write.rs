@@ -18,14 +18,17 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use backend::{Backend, ingest};
 use bytes::Bytes;
-use common::blocks::push_endpoint::{self, PushEndpoint};
+use common::{
+    ArgumentError,
+    blocks::push_endpoint::{self, PushEndpoint},
+};
 use engine::{
     batch::{
         Batch, Codec, ConsumeFuture, Consumer, Content, Labels, Metadata, Profile, QueueKey,
         Signal, Staged,
     },
     delivery::{Family, QueueName, QueueSettings, Sender, Settings, admit},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::try_join_all;
 use metrics::WriteMetrics;
@@ -50,14 +53,14 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         push_endpoint::endpoints(&"".into(), self.endpoints.iter().map(|one| (one, "")))
-            .map_err(|message| ("endpoint", message))?;
+            .map_err(|message| ArgumentError::new("endpoint", message))?;
         let external = self.external_labels.iter().collect::<Labels>();
         if external.is_empty() {
             Ok(())
         } else {
-            labels::check(&external).map_err(|why| ("external_labels", why))
+            labels::check(&external).map_err(|why| ArgumentError::new("external_labels", why))
         }
     }
 }
@@ -73,7 +76,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let endpoints = &arguments.endpoints;
         let queues = push_endpoint::endpoints(ctx.id(), endpoints.iter().map(|one| (one, "")))?;
         let pauses = Arc::default();
@@ -97,7 +100,7 @@ impl graph::Component for Component {
             let sender = Sender::of(Family::Pyroscope, queue, ctx.clone(), settings, backend);
             Ok(sender.sharing(&pauses))
         };
-        let senders: Result<Vec<Sender>, String> =
+        let senders: Result<Vec<Sender>, ComponentError> =
             endpoints.iter().enumerate().map(sender).collect();
         Ok(Self {
             senders: senders?,
@@ -116,7 +119,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let runs = self.senders.iter().map(|sender| sender.run(stop.clone()));
         if self.senders.is_empty() {
             stop.cancelled().await

@@ -148,7 +148,7 @@ impl ClusterNode {
                 "no join address could be resolved yet; starting as a single-node cluster"
             );
         }
-        let identity = Arc::new(Identity::generate()?);
+        let identity = Arc::new(Identity::generate().map_err(|error| error.to_string())?);
         let listener = listeners
             .open(&options.peer_listen)
             .await

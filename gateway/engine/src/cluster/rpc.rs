@@ -173,7 +173,8 @@ impl PeerClient {
     fn dial(&self, address: SocketAddr, certificate: Fingerprint) -> Result<Channel, String> {
         let tls = self
             .identity
-            .client(Arc::new(move |shown| shown == certificate))?;
+            .client(Arc::new(move |shown| shown == certificate))
+            .map_err(|error| error.to_string())?;
         let destination: Uri = format!("https://{address}")
             .parse()
             .map_err(|error| format!("{address}: {error}"))?;
@@ -246,7 +247,7 @@ impl PeerChannel {
                 }
                 None => PeerError::Unreachable("failed to decode the peer's response".to_owned()),
             },
-            Err(Fault::NoAnswer(why)) => PeerError::Unreachable(why.0),
+            Err(Fault::NoAnswer(why)) => PeerError::Unreachable(why.to_string()),
             Err(Fault::Status(status)) => PeerError::Refused(wire::refusal_of(&status)),
         };
         vec![Err(not_taken); count]
@@ -280,11 +281,13 @@ pub(super) async fn serve(
     service: PeerServer,
     stop: CancellationToken,
 ) -> Result<(), String> {
-    let tls = identity.server(Arc::new(move |shown| {
-        let view = views.borrow();
-        view.members()
-            .any(|member| member.certificate == Some(shown.0))
-    }))?;
+    let tls = identity
+        .server(Arc::new(move |shown| {
+            let view = views.borrow();
+            view.members()
+                .any(|member| member.certificate == Some(shown.0))
+        }))
+        .map_err(|error| error.to_string())?;
     let server = Server {
         limits: Limits {
             age: None,

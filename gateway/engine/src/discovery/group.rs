@@ -130,10 +130,9 @@ impl Group {
         };
         let mut group = Self::default();
         for (name, value) in fields.iter() {
-            let failed = |error: ValueError| match error.to_string() {
-                // The message already starts with the nested path.
-                error if error.starts_with(['.', '[']) => format!("{name}{error}"),
-                error => format!("{name} {error}"),
+            let failed = |error: ValueError| {
+                let separator = if error.is_nested() { "" } else { " " };
+                format!("{name}{separator}{error}")
             };
             match name.as_str() {
                 "targets" => group.targets = FromValue::from_value(value).map_err(failed)?,

@@ -55,6 +55,17 @@ impl Halted {
     }
 }
 
+/// A failure to store the pauses.
+#[derive(Debug, thiserror::Error)]
+pub enum PauseError {
+    /// The file cannot be written, and nothing has changed.
+    #[error("failed to write {}: {source}", path.display())]
+    Write { path: PathBuf, source: io::Error },
+    /// Delivery has resumed, but the file still lists the pause.
+    #[error("delivery has resumed, but will be paused again after a restart: {0}")]
+    ResumedUntilRestart(#[source] Box<Self>),
+}
+
 /// The current pauses and their file.
 #[derive(Debug, Default)]
 pub(super) struct Halts {
@@ -70,11 +81,14 @@ impl Halts {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self, halted: &Halted) -> Result<(), String> {
+    fn write(&self, halted: &Halted) -> Result<(), PauseError> {
         let Some(file) = self.file.get() else {
             return Ok(());
         };
-        write(file, halted).map_err(|error| format!("failed to write {}: {error}", file.display()))
+        write(file, halted).map_err(|source| PauseError::Write {
+            path: file.clone(),
+            source,
+        })
     }
 }
 
@@ -110,7 +124,7 @@ impl Ledger {
     ///
     /// # Errors
     /// If the file cannot be written. Nothing is paused then.
-    pub fn halt(&self, name: &str) -> Result<(), String> {
+    pub fn halt(&self, name: &str) -> Result<(), PauseError> {
         let halts = &self.shared.halts;
         let _turn = halts.take_turn();
         let (mut halted, now) = (halts.halted.borrow().clone(), SystemTime::now());
@@ -124,16 +138,16 @@ impl Ledger {
     ///
     /// # Errors
     /// If the file cannot be written. Delivery resumes, but is paused again after a restart.
-    pub fn resume(&self, name: &str) -> Result<(), String> {
+    pub fn resume(&self, name: &str) -> Result<(), PauseError> {
         let halts = &self.shared.halts;
         let _turn = halts.take_turn();
         let mut halted = halts.halted.borrow().clone();
         let is_meant = |paused: &str| paused == name || paused.split('#').next() == Some(name);
         halted.0.retain(|paused, _| !is_meant(paused));
         halts.halted.send_replace(halted.clone());
-        halts.write(&halted).map_err(|error| {
-            format!("delivery has resumed, but will be paused again after a restart: {error}")
-        })
+        halts
+            .write(&halted)
+            .map_err(|error| PauseError::ResumedUntilRestart(Box::new(error)))
     }
 
     /// The current pauses.
@@ -226,7 +240,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let ledger = Ledger::default();
         ledger.keep_halts_in(&folder.path().join("gone"));
-        let error = ledger.halt("a").unwrap_err();
+        let error = ledger.halt("a").unwrap_err().to_string();
         assert!(error.contains(FILE), "{error}");
         assert_eq!(ledger.halted(), Halted::default());
 

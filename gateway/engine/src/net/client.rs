@@ -3,20 +3,20 @@
 //! It never follows redirects, so data and credentials only go to the configured endpoint.
 //! Responses are limited in size and time.
 
-use std::{error::Error, fmt, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use tokio::time::timeout;
 
-pub use super::pool::Body;
 use super::{
     cookies::Jar,
-    dial::{self, Dialer, sentence},
+    dial::{self, Dialer},
     pool::Pool,
     url::{Account, without_account},
 };
+pub use super::{no_response::NoResponseError, pool::Body};
 use crate::boxed;
 
 /// The `User-Agent` of all requests.
@@ -65,19 +65,6 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-/// The error for a request without a response. The backend may or may not have processed the
-/// request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NoResponse(pub String);
-
-impl fmt::Display for NoResponse {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
-impl Error for NoResponse {}
-
 impl Client {
     /// Creates a client. Connections are opened on demand.
     pub fn new(mut settings: Settings) -> Self {
@@ -98,17 +85,14 @@ impl Client {
         &self,
         mut request: Request<Full<Bytes>>,
         limit: Duration,
-    ) -> Result<Answer, NoResponse> {
+    ) -> Result<Answer, NoResponseError> {
         let uri = request.uri().clone();
         let headers = request.headers_mut();
         if let Some(cookies) = self.jar.as_ref().and_then(|jar| jar.header(&uri)) {
             headers.append(header::COOKIE, cookies);
         }
         let Ok(result) = timeout(limit, self.exchange(request)).await else {
-            let host = uri.authority().map_or("", |authority| authority.as_str());
-            return Err(NoResponse(format!(
-                "{host} did not answer within {limit:?}"
-            )));
+            return Err(NoResponseError::timeout(&uri, limit));
         };
         let answer = result?;
         if let Some(jar) = &self.jar {
@@ -127,7 +111,7 @@ impl Client {
     pub async fn open(
         &self,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<Body>, NoResponse> {
+    ) -> Result<Response<Body>, NoResponseError> {
         // Credentials in the URL move to the header, so that they do not appear in error messages.
         let (uri, account) = without_account(request.uri());
         *request.uri_mut() = uri.clone();
@@ -148,15 +132,12 @@ impl Client {
         Box::pin(self.pool.send(request)).await
     }
 
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Answer, NoResponse> {
+    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Answer, NoResponseError> {
         let response = self.open(request).await?;
         let (head, body) = response.into_parts();
-        let body = read(body).await.map_err(|error| {
-            NoResponse(format!(
-                "failed to read the response body: {}",
-                sentence(error)
-            ))
-        })?;
+        let body = read(body)
+            .await
+            .map_err(|error| NoResponseError::Body(Arc::new(error)))?;
         Ok(Answer {
             status: head.status,
             headers: head.headers,

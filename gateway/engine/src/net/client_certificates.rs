@@ -13,6 +13,7 @@ use rustls::{
 use super::{
     pem::Pem,
     signatures::Signatures,
+    tls::TlsError,
     trust::{Trusted, add, add_system},
 };
 
@@ -42,7 +43,7 @@ impl ClientCertificates {
     pub(super) fn verifier(
         &self,
         provider: &Arc<CryptoProvider>,
-    ) -> Result<Option<Arc<dyn ClientCertVerifier>>, String> {
+    ) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsError> {
         let mut trusted = Trusted::empty();
         match self {
             Self::Unasked => Ok(None),
@@ -65,10 +66,10 @@ impl ClientCertificates {
                     None => add_system(&mut trusted)?,
                 }
                 let verifier = trusted.of_clients(provider.clone(), *required);
-                let verifier = verifier.map_err(|error| {
+                let verifier = verifier.map_err(|source| {
                     let origin = authorities.as_ref().map(Pem::origin);
                     let origin = origin.unwrap_or_else(|| "the system's CAs".to_owned());
-                    format!("cannot verify client certificates with {origin}: {error}")
+                    TlsError::ClientVerifier { origin, source }
                 })?;
                 Ok(Some(verifier))
             }

@@ -9,7 +9,7 @@ use http::{
         ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS,
         ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS,
         ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD,
-        ORIGIN, VARY,
+        InvalidHeaderValue, ORIGIN, VARY,
     },
 };
 
@@ -34,6 +34,17 @@ pub struct Cors {
     any_header: bool,
     exposed: Option<HeaderValue>,
     max_age: Option<HeaderValue>,
+}
+
+/// An invalid CORS policy.
+#[derive(Debug, thiserror::Error)]
+pub enum CorsError {
+    /// An allowed or exposed header has an invalid name.
+    #[error("{0:?} is not a valid header name")]
+    HeaderName(String),
+    /// The list of exposed headers is not a valid header value.
+    #[error(transparent)]
+    ExposedHeaders(#[from] InvalidHeaderValue),
 }
 
 /// An origin, in which one `*` matches any string.
@@ -80,10 +91,10 @@ impl Cors {
         headers: &[String],
         exposed: &[String],
         max_age_seconds: u64,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, CorsError> {
         for name in exposed.iter().chain(headers) {
             if name != "*" && HeaderName::from_bytes(name.as_bytes()).is_err() {
-                return Err(format!("{name:?} is not a valid header name"));
+                return Err(CorsError::HeaderName(name.clone()));
             }
         }
         // As in the Collector, a list replaces the default.
@@ -101,7 +112,7 @@ impl Cors {
                 .iter()
                 .map(|name| name.to_ascii_lowercase())
                 .collect(),
-            exposed: exposed.transpose().map_err(|error| error.to_string())?,
+            exposed: exposed.transpose()?,
             max_age: (max_age_seconds > 0).then(|| HeaderValue::from(max_age_seconds)),
         })
     }

@@ -4,6 +4,7 @@
 //! connecting, busy and idle connections all count.
 
 use std::{
+    error::Error,
     fmt, io,
     net::SocketAddr,
     pin::Pin,
@@ -31,7 +32,8 @@ use tower::Service;
 
 use super::{
     proxy::{Proxy, Route},
-    tls::ClientTls,
+    service::AnyError,
+    tls::{ClientTls, TlsError},
     url::{bare, with_port},
 };
 use crate::boxed;
@@ -90,21 +92,51 @@ impl fmt::Debug for Dialer {
     }
 }
 
-/// A connection error. The message names the destination.
-#[derive(Debug)]
-pub struct Error(String);
-
-impl fmt::Display for Error {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
+/// A failure to open a connection, so nothing was sent. The message names the destination.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot connect to {authority}: {source}")]
+pub struct DialError {
+    authority: String,
+    source: ConnectError,
 }
 
-impl std::error::Error for Error {}
+/// The step of opening a connection that failed.
+#[derive(Debug, thiserror::Error)]
+enum ConnectError {
+    #[error("no connection within {} s", DIAL_TIMEOUT.as_secs())]
+    Timeout,
+    #[error("{0} is not a valid address")]
+    InvalidAddress(SocketAddr),
+    #[error("no host")]
+    NoHost,
+    /// hyper-util does not export the error types of its connectors.
+    #[error("{}", sentence(&**.0))]
+    Transport(#[source] AnyError),
+    #[error(transparent)]
+    Socks(AnyError),
+    #[error("the URL requires TLS, but TLS is not configured")]
+    TlsNotConfigured,
+    #[error(transparent)]
+    TlsConfig(Box<TlsError>),
+    #[error("{0:?} is not a valid TLS server name")]
+    InvalidServerName(String),
+    #[error("TLS handshake: {}", explain(.0))]
+    Handshake(#[source] io::Error),
+    #[error("the URL has no host")]
+    ProxyWithoutHost,
+    #[error("proxy {0} has an unsupported scheme: only HTTP, HTTPS and SOCKS 5 are supported")]
+    ProxyScheme(String),
+    #[error("proxy {proxy}: {source}")]
+    Proxy { proxy: String, source: Box<Self> },
+}
 
-impl Error {
-    pub(super) fn new(sentence: String) -> Self {
-        Self(sentence)
+impl ConnectError {
+    /// Attributes the error to a proxy.
+    fn at_proxy(self, proxy: &Uri) -> Self {
+        Self::Proxy {
+            proxy: proxy.to_string(),
+            source: Box::new(self),
+        }
     }
 }
 
@@ -147,18 +179,16 @@ impl Dialer {
         &self,
         destination: &Uri,
         address: Option<SocketAddr>,
-    ) -> Result<Stream, Error> {
-        let place = destination
-            .authority()
-            .map_or("", |authority| authority.as_str());
-        match timeout(DIAL_TIMEOUT, self.connect(destination, address)).await {
-            Ok(Ok(stream)) => Ok(stream),
-            Ok(Err(cause)) => Err(Error(format!("cannot connect to {place}: {cause}"))),
-            Err(_) => Err(Error(format!(
-                "cannot connect to {place}: no connection within {} s",
-                DIAL_TIMEOUT.as_secs()
-            ))),
-        }
+    ) -> Result<Stream, DialError> {
+        let connected = timeout(DIAL_TIMEOUT, self.connect(destination, address)).await;
+        let connected = connected.unwrap_or(Err(ConnectError::Timeout));
+        connected.map_err(|source| DialError {
+            authority: destination
+                .authority()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
+            source,
+        })
     }
 
     /// Waits for a connection permit. The wait counts towards the dial timeout, because the pool
@@ -184,7 +214,7 @@ impl Dialer {
         &self,
         destination: &Uri,
         address: Option<SocketAddr>,
-    ) -> Result<Stream, String> {
+    ) -> Result<Stream, ConnectError> {
         let permit = self.permit(destination).await;
         let route = self.route(destination);
         let forwards = |route: &Route| route.forwards(destination) && !self.settings.always_tunnel;
@@ -194,13 +224,13 @@ impl Dialer {
             (Some(route), _) => (self.tunnel(&route, destination).await?, None),
             (None, Some(address)) => {
                 let uri = format!("http://{address}/").parse();
-                let uri = uri.map_err(|_| format!("{address} is not a valid address"))?;
+                let uri = uri.map_err(|_| ConnectError::InvalidAddress(address))?;
                 self.reach(&uri).await?
             }
             (None, None) => self.reach(destination).await?,
         };
         let is_encrypted = destination.scheme() == Some(&Scheme::HTTPS);
-        let tls = is_encrypted.then(|| self.tls().and_then(ClientTls::config));
+        let tls = is_encrypted.then(|| self.tls());
         let tls = tls.transpose()?;
         let (io, is_http2) = match &tls {
             Some(config) => {
@@ -224,27 +254,27 @@ impl Dialer {
         self.settings.tls.as_deref()?.config().ok()
     }
 
-    fn tls(&self) -> Result<&ClientTls, String> {
-        self.settings
-            .tls
-            .as_deref()
-            .ok_or_else(|| "the URL requires TLS, but TLS is not configured".to_owned())
+    fn tls(&self) -> Result<Arc<ClientConfig>, ConnectError> {
+        let tls = self.settings.tls.as_deref();
+        let config = tls.ok_or(ConnectError::TlsNotConfigured)?.config();
+        config.map_err(|error| ConnectError::TlsConfig(Box::new(error)))
     }
 
     /// Opens a TCP connection, and returns it with the peer's address.
-    async fn reach(&self, destination: &Uri) -> Result<(Io, Option<SocketAddr>), String> {
+    async fn reach(&self, destination: &Uri) -> Result<(Io, Option<SocketAddr>), ConnectError> {
         let stream = self.connector.clone().call(destination.clone()).await;
-        let stream = stream.map_err(sentence)?.into_inner();
+        let stream = stream.map_err(|error| ConnectError::Transport(error.into()))?;
+        let stream = stream.into_inner();
         let address = stream.peer_addr().ok();
         Ok((Box::new(stream), address))
     }
 
-    async fn reach_proxy(&self, proxy: &Uri) -> Result<Io, String> {
-        let through = |cause: String| format!("proxy {proxy}: {cause}");
+    async fn reach_proxy(&self, proxy: &Uri) -> Result<Io, ConnectError> {
+        let through = |error: ConnectError| error.at_proxy(proxy);
         match proxy.scheme_str() {
             Some("http" | "socks5" | "socks5h") => {
                 let place =
-                    with_port(proxy).ok_or_else(|| through("the URL has no host".to_owned()))?;
+                    with_port(proxy).ok_or_else(|| through(ConnectError::ProxyWithoutHost))?;
                 let (io, _) = self.reach(&place).await.map_err(through)?;
                 Ok(io)
             }
@@ -252,23 +282,20 @@ impl Dialer {
                 let (io, _) = self.reach(proxy).await.map_err(through)?;
                 // The proxy connection always uses HTTP/1.1, regardless of the destination's
                 // protocol.
-                let mut config = (*self.tls()?.config()?).clone();
+                let mut config = (*self.tls()?).clone();
                 config.alpn_protocols.clear();
                 let host = proxy.host().unwrap_or_default();
                 let (io, _) = encrypt(io, host, Arc::new(config)).await.map_err(through)?;
                 Ok(io)
             }
-            _ => Err(format!(
-                "proxy {proxy} has an unsupported scheme: only HTTP, HTTPS and SOCKS 5 are \
-                 supported"
-            )),
+            _ => Err(ConnectError::ProxyScheme(proxy.to_string())),
         }
     }
 
-    async fn tunnel(&self, route: &Route, destination: &Uri) -> Result<Io, String> {
-        let failed = |why: String| format!("proxy {}: {why}", route.address);
+    async fn tunnel(&self, route: &Route, destination: &Uri) -> Result<Io, ConnectError> {
+        let failed = |error: ConnectError| error.at_proxy(&route.address);
         // The port must be explicit, because the tunnel would default to 443.
-        let destination = with_port(destination).ok_or_else(|| failed("no host".to_owned()))?;
+        let destination = with_port(destination).ok_or_else(|| failed(ConnectError::NoHost))?;
         let mut reached = Some(TokioIo::new(self.reach_proxy(&route.address).await?));
         let reach = tower::service_fn(move |_: Uri| {
             let reached = reached
@@ -284,7 +311,7 @@ impl Dialer {
             }
             let opened = socks.call(destination).await;
             return Ok(opened
-                .map_err(|error| failed(error.to_string()))?
+                .map_err(|error| failed(ConnectError::Socks(error.into())))?
                 .into_inner());
         }
         let mut tunnel = Tunnel::new(route.address.clone(), reach);
@@ -296,7 +323,7 @@ impl Dialer {
         }
         let opened = tunnel.call(destination).await;
         Ok(opened
-            .map_err(|error| failed(sentence(error)))?
+            .map_err(|error| failed(ConnectError::Transport(error.into())))?
             .into_inner())
     }
 
@@ -317,12 +344,16 @@ impl Dialer {
     }
 }
 
-async fn encrypt(io: Io, host: &str, config: Arc<ClientConfig>) -> Result<(Io, bool), String> {
+async fn encrypt(
+    io: Io,
+    host: &str,
+    config: Arc<ClientConfig>,
+) -> Result<(Io, bool), ConnectError> {
     let name = bare(host);
     let name = ServerName::try_from(name.to_owned())
-        .map_err(|_| format!("{name:?} is not a valid TLS server name"))?;
+        .map_err(|_| ConnectError::InvalidServerName(name.to_owned()))?;
     let stream = TlsConnector::from(config).connect(name, io).await;
-    let stream = stream.map_err(|error| format!("TLS handshake: {}", explain(&error)))?;
+    let stream = stream.map_err(ConnectError::Handshake)?;
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     Ok((Box::new(stream), is_http2))
 }
@@ -344,7 +375,7 @@ fn explain(error: &io::Error) -> String {
 
 /// Formats an error with its chain of causes. A connector's own message is only "tcp connect
 /// error".
-pub fn sentence(error: impl std::error::Error) -> String {
+pub fn sentence(error: impl Error) -> String {
     let mut words = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::{
-    client::{NoResponse, RESPONSE_BYTES_MAX, USER_AGENT},
+    client::{NoResponseError, RESPONSE_BYTES_MAX, USER_AGENT},
     dial::sentence,
     failures::is_grpc_server_specific,
     grpc,
@@ -74,7 +74,7 @@ pub enum Fault {
     /// The backend returned an error status.
     Status(Box<Status>),
     /// The backend was unreachable or did not respond.
-    NoAnswer(NoResponse),
+    NoAnswer(NoResponseError),
 }
 
 impl From<Status> for Fault {
@@ -83,22 +83,22 @@ impl From<Status> for Fault {
     }
 }
 
-impl Fault {
-    fn no_answer(why: String) -> Self {
-        Self::NoAnswer(NoResponse(why))
+impl From<NoResponseError> for Fault {
+    fn from(error: NoResponseError) -> Self {
+        Self::NoAnswer(error)
     }
+}
 
+impl Fault {
     fn lost(error: hyper::Error) -> Self {
-        let words = sentence(error);
         // Parsed as a frame header, "HTTP/1.1 400" declares a length of four megabytes.
-        let advice = match words.contains("frame with invalid size") {
-            true => {
-                ": this port may serve HTTP/1.1 instead of gRPC; OTLP/gRPC usually uses port \
-                 4317"
-            }
-            false => "",
+        let advice = if sentence(&error).contains("frame with invalid size") {
+            ": this port may serve HTTP/1.1 instead of gRPC; OTLP/gRPC usually uses port 4317"
+        } else {
+            ""
         };
-        Self::no_answer(format!("{words}{advice}"))
+        let source = Arc::new(error);
+        Self::NoAnswer(NoResponseError::Connection { source, advice })
     }
 }
 
@@ -134,20 +134,11 @@ impl Channel {
         let limit = call.timeout;
         timeout(limit, self.exchange(call))
             .await
-            .unwrap_or_else(|_| {
-                let host = self
-                    .shared
-                    .base
-                    .authority()
-                    .map_or("", |authority| authority.as_str());
-                Err(Fault::no_answer(format!(
-                    "{host} did not answer within {limit:?}"
-                )))
-            })
+            .unwrap_or_else(|_| Err(NoResponseError::timeout(&self.shared.base, limit).into()))
     }
 
     async fn exchange(&self, call: Call) -> Result<Bytes, Fault> {
-        let mut request = self.request(call).map_err(Fault::no_answer)?;
+        let mut request = self.request(call)?;
         let mut hand_overs = 0;
         let (response, lease, attempt, _registered) = loop {
             let mut lease = self.lease().await?;
@@ -178,16 +169,16 @@ impl Channel {
             match self.shared.peers.lease().await {
                 Ok(lease) => return Ok(lease),
                 Err(_) if self.shared.wait_for_ready => sleep(READY_PAUSE).await,
-                Err(why) => return Err(Fault::no_answer(why)),
+                Err(error) => return Err(error.into()),
             }
         }
     }
 
-    fn request(&self, call: Call) -> Result<Request<Message>, String> {
+    fn request(&self, call: Call) -> Result<Request<Message>, NoResponseError> {
         let message = Message::new(call.codec, call.message)?;
         let mut parts = self.shared.base.clone().into_parts();
         parts.path_and_query = Some(call.path);
-        let uri = Uri::from_parts(parts).map_err(|error| error.to_string())?;
+        let uri = Uri::from_parts(parts).map_err(NoResponseError::invalid_request)?;
         let mut request = Request::new(message);
         *request.method_mut() = http::Method::POST;
         *request.version_mut() = Version::HTTP_2;
@@ -206,10 +197,8 @@ impl Channel {
             Some("identity") => {}
             Some(name) => _ = headers.insert(grpc::ENCODING, HeaderValue::from_static(name)),
             None => {
-                return Err(format!(
-                    "gRPC does not support the compression {}",
-                    call.codec
-                ));
+                let message = format!("gRPC does not support the compression {}", call.codec);
+                return Err(NoResponseError::invalid_request(message));
             }
         }
         Ok(request)
@@ -249,9 +238,11 @@ fn plain(message: grpc::Message, encoding: Option<HeaderValue>) -> Bytes {
 pub struct Message(Parts);
 
 impl Message {
-    fn new(codec: Codec, message: Vec<Bytes>) -> Result<Self, String> {
+    fn new(codec: Codec, message: Vec<Bytes>) -> Result<Self, NoResponseError> {
         let length = u32::try_from(message.iter().map(Bytes::len).sum::<usize>());
-        let length = length.map_err(|_| "a gRPC message cannot be longer than 4 GiB".to_owned())?;
+        let length = length.map_err(|_| {
+            NoResponseError::invalid_request("a gRPC message cannot be longer than 4 GiB")
+        })?;
         let flag = u8::from(codec != Codec::Identity);
         let mut parts = Parts::default();
         parts.push([flag].into_iter().chain(length.to_be_bytes()).collect());

@@ -64,26 +64,51 @@ pub enum Address {
     Udp(String),
 }
 
+/// An invalid `transport` or `endpoint` argument.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    /// A TCP endpoint has no port.
+    #[error("endpoint {0:?} is not host:port, as in \"0.0.0.0:4317\"")]
+    MissingPort(String),
+    /// A Unix socket has no path.
+    #[error("endpoint is empty, expected a path")]
+    EmptyPath,
+    /// The transport is neither TCP nor a Unix socket.
+    #[error(
+        "transport {0:?} is not supported, use \"tcp\" or \"unix\" (OTLP does not run over UDP)"
+    )]
+    UnsupportedTransport(String),
+}
+
+/// Why a socket cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum ListenError {
+    /// Another component of this process uses the address.
+    #[error(
+        "cannot listen on {0}: another component already listens there; change the endpoint of \
+         one of them"
+    )]
+    Taken(Address),
+    /// The operating system refused.
+    #[error("cannot listen on {address}: {}", explain(source))]
+    Bind { address: Address, source: io::Error },
+}
+
 impl Address {
     /// Parses Alloy's `transport` and `endpoint` arguments.
     ///
     /// # Errors
     /// If the transport is not supported, or the endpoint is invalid for it.
-    pub fn new(transport: &str, endpoint: &str) -> Result<Self, String> {
+    pub fn new(transport: &str, endpoint: &str) -> Result<Self, AddressError> {
         match transport {
-            "tcp" | "tcp4" | "tcp6" => match has_port(endpoint) {
-                true if transport == "tcp4" => Ok(Self::Tcp4(endpoint.to_owned())),
-                true => Ok(Self::Tcp(endpoint.to_owned())),
-                false => Err(format!(
-                    "endpoint {endpoint:?} is not host:port, as in \"0.0.0.0:4317\""
-                )),
-            },
-            "unix" if endpoint.is_empty() => Err("endpoint is empty, expected a path".to_owned()),
+            "tcp" | "tcp4" | "tcp6" if !has_port(endpoint) => {
+                Err(AddressError::MissingPort(endpoint.to_owned()))
+            }
+            "tcp4" => Ok(Self::Tcp4(endpoint.to_owned())),
+            "tcp" | "tcp6" => Ok(Self::Tcp(endpoint.to_owned())),
+            "unix" if endpoint.is_empty() => Err(AddressError::EmptyPath),
             "unix" => Ok(Self::Unix(endpoint.into())),
-            other => Err(format!(
-                "transport {other:?} is not supported, use \"tcp\" or \"unix\" (OTLP does not \
-                 run over UDP)"
-            )),
+            other => Err(AddressError::UnsupportedTransport(other.to_owned())),
         }
     }
 
@@ -161,7 +186,7 @@ impl Listeners {
     /// # Errors
     /// A message that names the address and the fix.
     #[boxed]
-    pub async fn open(&self, address: &Address) -> Result<Listener, String> {
+    pub async fn open(&self, address: &Address) -> Result<Listener, ListenError> {
         let patience = Instant::now() + self.handover;
         let kept = loop {
             match self.take(address) {
@@ -196,14 +221,11 @@ impl Listeners {
         self.is_closing.store(true, Ordering::Relaxed);
     }
 
-    fn take(&self, address: &Address) -> Result<Option<Socket>, String> {
+    fn take(&self, address: &Address) -> Result<Option<Socket>, ListenError> {
         match self.lock().insert(address.clone(), Slot::Taken) {
             None => Ok(None),
             Some(Slot::Idle(socket, _)) => Ok(Some(socket)),
-            Some(Slot::Taken) => Err(format!(
-                "cannot listen on {address}: another component already listens there; change \
-                 the endpoint of one of them"
-            )),
+            Some(Slot::Taken) => Err(ListenError::Taken(address.clone())),
         }
     }
 
@@ -338,24 +360,25 @@ impl Drop for Unlink {
 }
 
 impl Socket {
-    async fn bind(address: &Address) -> Result<Self, String> {
+    async fn bind(address: &Address) -> Result<Self, ListenError> {
+        let failed = |source| ListenError::Bind {
+            address: address.clone(),
+            source,
+        };
         match address {
             Address::Tcp(endpoint) | Address::Tcp4(endpoint) => {
                 bind(endpoint, matches!(address, Address::Tcp4(_)), listen)
                     .await
                     .map(Self::Tcp)
-                    .map_err(|error| explain(address, &error))
+                    .map_err(failed)
             }
             Address::Udp(endpoint) => bind(endpoint, false, receive)
                 .await
                 .map(Self::Udp)
-                .map_err(|error| explain(address, &error)),
+                .map_err(failed),
             Address::Unix(path) => {
-                remove_stale(path)
-                    .await
-                    .map_err(|error| explain(address, &error))?;
-                let listener =
-                    UnixListener::bind(path).map_err(|error| explain(address, &error))?;
+                remove_stale(path).await.map_err(failed)?;
+                let listener = UnixListener::bind(path).map_err(failed)?;
                 Ok(Self::Unix {
                     listener,
                     _file: Unlink(path.clone()),
@@ -444,7 +467,8 @@ async fn remove_stale(path: &Path) -> io::Result<()> {
     }
 }
 
-fn explain(address: &Address, error: &io::Error) -> String {
+/// Describes a failure to bind, with advice if the cause is known.
+fn explain(error: &io::Error) -> String {
     let advice = match error.kind() {
         io::ErrorKind::AddrInUse => {
             "another process is using the address; stop it (find it with ss -ltnp) or choose another endpoint"
@@ -456,9 +480,9 @@ fn explain(address: &Address, error: &io::Error) -> String {
         io::ErrorKind::AddrNotAvailable => {
             "no interface of this host has that address; use 0.0.0.0 for all interfaces"
         }
-        _ => return format!("cannot listen on {address}: {error}"),
+        _ => return error.to_string(),
     };
-    format!("cannot listen on {address}: {advice}")
+    advice.to_owned()
 }
 
 /// An accepted connection.
@@ -560,7 +584,7 @@ mod tests {
         };
         let first = listeners.open(&loopback()).await.unwrap();
         let address = first.local_address().unwrap();
-        let busy = listeners.open(&loopback()).await.unwrap_err();
+        let busy = listeners.open(&loopback()).await.unwrap_err().to_string();
         assert!(busy.contains("127.0.0.1:0: another component"), "{busy}");
         let client = TcpStream::connect(address).await.unwrap();
         let leaving = async {
@@ -602,7 +626,7 @@ mod tests {
         let endpoint = taken.local_addr().unwrap().to_string();
         let address = Address::new("tcp", &endpoint).unwrap();
         let listeners = Listeners::default();
-        let error = listeners.open(&address).await.unwrap_err();
+        let error = listeners.open(&address).await.unwrap_err().to_string();
         assert!(
             error.contains(&endpoint) && error.contains("another process is using the address"),
             "{error}"
@@ -611,7 +635,7 @@ mod tests {
         drop(taken);
         assert!(listeners.open(&address).await.is_ok());
         let elsewhere = Address::new("tcp", "192.0.2.1:4317").unwrap();
-        let error = listeners.open(&elsewhere).await.unwrap_err();
+        let error = listeners.open(&elsewhere).await.unwrap_err().to_string();
         assert!(error.contains("no interface of this host"), "{error}");
     }
 
@@ -648,7 +672,11 @@ mod tests {
         let listener = Listeners::default().open(&address).await.unwrap();
         let _client = UnixStream::connect(&path).await.unwrap();
         assert!(matches!(listener.accept().await, Ok(Stream::Unix(_))));
-        let error = Listeners::default().open(&address).await.unwrap_err();
+        let error = Listeners::default()
+            .open(&address)
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(
             error.contains("another process is using the address"),
             "{error}"
@@ -663,7 +691,7 @@ mod tests {
             ("tcp", "host:otlp", "\"host:otlp\" is not host:port"),
             ("unix", "", "expected a path"),
         ] {
-            let error = Address::new(transport, endpoint).unwrap_err();
+            let error = Address::new(transport, endpoint).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

@@ -6,6 +6,7 @@
 
 use std::{
     future::poll_fn,
+    io,
     net::SocketAddr,
     pin::Pin,
     sync::{
@@ -24,7 +25,7 @@ use tokio::{
 };
 
 use super::{
-    client::HEADER_BYTES_MAX,
+    client::{HEADER_BYTES_MAX, NoResponseError},
     cork::Corked,
     dial::{self, Dialer},
     failures::Failures,
@@ -165,7 +166,7 @@ impl Peers {
     }
 
     /// A connection for the next call.
-    pub(super) async fn lease(&self) -> Result<Lease, String> {
+    pub(super) async fn lease(&self) -> Result<Lease, NoResponseError> {
         let mut peers = self.peers().await?;
         if self.balancing == Balancing::RoundRobin {
             let turn = self.turn.fetch_add(1, Ordering::Relaxed) % peers.len();
@@ -173,18 +174,18 @@ impl Peers {
         }
         let now = Instant::now();
         peers.sort_by_key(|peer| lock(&peer.skipped_until).is_some_and(|until| until > now));
-        let mut failure = String::new();
+        let mut failure = None;
         for peer in &peers {
             match self.lease_from(peer).await {
                 Ok(lease) => return Ok(lease),
-                Err(error) => failure = error.to_string(),
+                Err(error) => failure = Some(error),
             }
         }
         lock(&self.known).has_failed_since = true;
-        Err(failure)
+        Err(failure.expect("a resolved name has at least one peer"))
     }
 
-    async fn lease_from(&self, peer: &Arc<Peer>) -> Result<Lease, dial::Error> {
+    async fn lease_from(&self, peer: &Arc<Peer>) -> Result<Lease, NoResponseError> {
         if let Some(lease) = peer.lease(CALLS_PER_CONNECTION) {
             return Ok(lease);
         }
@@ -217,16 +218,14 @@ impl Peers {
         }
     }
 
-    async fn connect(&self, address: Option<SocketAddr>) -> Result<Connection, dial::Error> {
+    async fn connect(&self, address: Option<SocketAddr>) -> Result<Connection, NoResponseError> {
         let stream = self.dialer.dial(&self.destination, address).await?;
         let (cork, mut subtasks) = (Corked::new(stream), Subtasks::new());
         let http2 = self.builder(subtasks.executor());
         let shaken = http2.handshake(TokioIo::new(cork.clone())).await;
-        let (sender, mut connection) = shaken.map_err(|error| {
-            dial::Error::new(format!(
-                "{} does not support HTTP/2: {error}",
-                self.destination
-            ))
+        let (sender, mut connection) = shaken.map_err(|error| NoResponseError::NoHttp2 {
+            destination: self.destination.to_string(),
+            source: Arc::new(error),
         })?;
         let (ping_backoffs, registry) = (self.ping_backoffs.clone(), cork.registry());
         tokio::spawn(async move {
@@ -283,7 +282,7 @@ impl Peers {
     }
 
     /// Returns the known peers, and resolves the name again if that is due.
-    async fn peers(&self) -> Result<Vec<Arc<Peer>>, String> {
+    async fn peers(&self) -> Result<Vec<Arc<Peer>>, NoResponseError> {
         let (peers, is_due) = {
             let known = lock(&self.known);
             (known.peers.clone(), known.is_due())
@@ -303,9 +302,9 @@ impl Peers {
         let mut known = lock(&self.known);
         match addresses {
             Ok(addresses) => known.replace(addresses),
-            Err(message) if known.peers.is_empty() => return Err(message),
-            Err(message) => tracing::warn!(
-                error = message,
+            Err(error) if known.peers.is_empty() => return Err(error),
+            Err(error) => tracing::warn!(
+                error = error.to_string(),
                 "DNS lookup failed; using the previous addresses"
             ),
         }
@@ -314,22 +313,30 @@ impl Peers {
         Ok(known.peers.clone())
     }
 
-    async fn resolve(&self) -> Result<Vec<Option<SocketAddr>>, String> {
+    async fn resolve(&self) -> Result<Vec<Option<SocketAddr>>, NoResponseError> {
         if self.dialer.route(&self.destination).is_some() {
             return Ok(vec![None]);
         }
         let host = self.destination.host().unwrap_or_default();
         let bare = host.trim_start_matches('[').trim_end_matches(']');
         let port = self.destination.port_u16().unwrap_or(443);
-        let fault = |words: String| format!("cannot resolve {host:?}: {words}");
+        let fault = |error| NoResponseError::Resolve {
+            host: host.to_owned(),
+            source: Arc::new(error),
+        };
         let found = timeout(RESOLVE_TIMEOUT, lookup_host((bare, port))).await;
-        let found = found.map_err(|_| fault("the DNS lookup timed out".to_owned()))?;
-        let addresses: Vec<_> = found
-            .map_err(|error| fault(error.to_string()))?
-            .map(Some)
-            .collect();
+        let found = found.map_err(|_| {
+            fault(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "the DNS lookup timed out",
+            ))
+        })?;
+        let addresses: Vec<_> = found.map_err(fault)?.map(Some).collect();
         if addresses.is_empty() {
-            return Err(fault("the name has no address".to_owned()));
+            return Err(fault(io::Error::new(
+                io::ErrorKind::NotFound,
+                "the name has no address",
+            )));
         }
         Ok(addresses)
     }
@@ -471,7 +478,7 @@ mod tests {
             assert_eq!(connections(&peers), [0, 1], "{balancing:?}");
         }
         let peers = peers(Balancing::RoundRobin, &[gone]);
-        let error = peers.lease().await.err().unwrap();
+        let error = peers.lease().await.err().unwrap().to_string();
         assert!(
             error.starts_with("cannot connect to backend:1: "),
             "{error}"

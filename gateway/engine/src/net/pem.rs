@@ -1,9 +1,12 @@
 //! Reads PEM certificates and keys from files or the configuration. Text between blocks,
 //! indentation and any line endings are tolerated.
 
-use std::{fmt, os::unix::fs::MetadataExt, path::PathBuf};
+use std::{fmt, io, os::unix::fs::MetadataExt, path::PathBuf};
 
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls::pki_types::{
+    CertificateDer, PrivateKeyDer,
+    pem::{self, PemObject},
+};
 
 /// PEM text, or where to find it.
 #[derive(Clone, PartialEq, Eq)]
@@ -12,6 +15,38 @@ pub enum Pem {
     File(PathBuf),
     /// Given in the configuration itself.
     Text(String),
+}
+
+/// Why a certificate or key cannot be read. `origin` is the file, or says that the text is inline.
+#[derive(Debug, thiserror::Error)]
+pub enum PemError {
+    /// The file cannot be read.
+    #[error("cannot read {}: {source}", path.display())]
+    Read { path: PathBuf, source: io::Error },
+    /// The content is DER instead of PEM.
+    #[error(
+        "{origin} is in binary DER format: convert it to PEM (openssl x509 -inform der, or \
+         openssl pkey)"
+    )]
+    Der { origin: String },
+    /// A certificate block is malformed.
+    #[error("cannot read certificates from {origin}: {source}")]
+    InvalidCertificate { origin: String, source: pem::Error },
+    /// There is no certificate block. `found` describes what there is instead.
+    #[error("there is no certificate in {origin}, {found}")]
+    NoCertificate { origin: String, found: String },
+    /// The key needs a password.
+    #[error(
+        "the key in {origin} is encrypted with a password, which is not supported: decrypt it \
+         (openssl pkey -in FILE -out NEW)"
+    )]
+    EncryptedKey { origin: String },
+    /// The key block is malformed.
+    #[error("cannot read a key from {origin}: {source}")]
+    InvalidKey { origin: String, source: pem::Error },
+    /// There is no key block. `found` describes what there is instead.
+    #[error("there is no private key in {origin}, {found}")]
+    NoKey { origin: String, found: String },
 }
 
 /// File metadata that changes when the file is modified or replaced.
@@ -24,18 +59,18 @@ pub(super) struct Stamp {
 
 impl Pem {
     /// Returns the text, with each line trimmed.
-    fn read(&self) -> Result<String, String> {
+    fn read(&self) -> Result<String, PemError> {
         let text = match self {
-            Self::File(path) => std::fs::read(path)
-                .map_err(|error| format!("cannot read {}: {error}", path.display()))?,
+            Self::File(path) => std::fs::read(path).map_err(|source| PemError::Read {
+                path: path.clone(),
+                source,
+            })?,
             Self::Text(text) => text.clone().into_bytes(),
         };
         if text.starts_with(&[0x30, 0x82]) {
-            return Err(format!(
-                "{} is in binary DER format: convert it to PEM (openssl x509 -inform der, or \
-                 openssl pkey)",
-                self.origin()
-            ));
+            return Err(PemError::Der {
+                origin: self.origin(),
+            });
         }
         let text = String::from_utf8_lossy(&text);
         let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']);
@@ -72,17 +107,18 @@ impl Pem {
     ///
     /// # Errors
     /// If there is none. The message lists what was found instead.
-    pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
+    pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, PemError> {
         let text = self.read()?;
         let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-        let found = found
-            .map_err(|error| format!("cannot read certificates from {}: {error}", self.origin()))?;
+        let found = found.map_err(|source| PemError::InvalidCertificate {
+            origin: self.origin(),
+            source,
+        })?;
         if found.is_empty() {
-            Err(format!(
-                "there is no certificate in {}{}",
-                self.origin(),
-                instead(&text)
-            ))
+            Err(PemError::NoCertificate {
+                origin: self.origin(),
+                found: instead(&text),
+            })
         } else {
             Ok(found)
         }
@@ -92,25 +128,23 @@ impl Pem {
     ///
     /// # Errors
     /// If there is none, or it is encrypted or invalid.
-    pub(super) fn key(&self) -> Result<PrivateKeyDer<'static>, String> {
+    pub(super) fn key(&self) -> Result<PrivateKeyDer<'static>, PemError> {
         let text = self.read()?;
         if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("\nProc-Type: 4,ENCRYPTED")
         {
-            return Err(format!(
-                "the key in {} is encrypted with a password, which is not supported: decrypt \
-                 it (openssl pkey -in FILE -out NEW)",
-                self.origin()
-            ));
+            return Err(PemError::EncryptedKey {
+                origin: self.origin(),
+            });
         }
         PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
-            rustls::pki_types::pem::Error::NoItemsFound => {
-                format!(
-                    "there is no private key in {}{}",
-                    self.origin(),
-                    instead(&text)
-                )
-            }
-            error => format!("cannot read a key from {}: {error}", self.origin()),
+            pem::Error::NoItemsFound => PemError::NoKey {
+                origin: self.origin(),
+                found: instead(&text),
+            },
+            source => PemError::InvalidKey {
+                origin: self.origin(),
+                source,
+            },
         })
     }
 }
@@ -125,9 +159,9 @@ fn instead(text: &str) -> String {
     });
     let labels: Vec<_> = labels.take(3).collect();
     match (labels.is_empty(), text.trim().is_empty()) {
-        (false, _) => format!(", only {}", labels.join(", ")),
-        (true, true) => ", it is empty".to_owned(),
-        (true, false) => ", it is not PEM".to_owned(),
+        (false, _) => format!("only {}", labels.join(", ")),
+        (true, true) => "it is empty".to_owned(),
+        (true, false) => "it is not PEM".to_owned(),
     }
 }
 
@@ -184,7 +218,10 @@ mod tests {
             ("secret".to_owned(), "it is not PEM", "it is not PEM"),
         ] {
             let pem = Pem::Text(text);
-            let errors = [pem.key().unwrap_err(), pem.certificates().unwrap_err()];
+            let errors = [
+                pem.key().unwrap_err().to_string(),
+                pem.certificates().unwrap_err().to_string(),
+            ];
             for (error, expected) in errors.iter().zip([of_key, of_certificate]) {
                 assert!(
                     error.contains(expected) && !error.contains("secret"),
@@ -195,7 +232,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("der");
         std::fs::write(&path, [0x30, 0x82, 1, 2]).unwrap();
-        let error = Pem::File(path).certificates().unwrap_err();
+        let error = Pem::File(path).certificates().unwrap_err().to_string();
         assert!(error.contains("binary DER format"), "{error}");
     }
 }

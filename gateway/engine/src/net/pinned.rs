@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 
 use super::{
     signatures::Signatures,
-    tls::{ClientTls, ServerTls},
+    tls::{ClientTls, ServerTls, TlsError},
 };
 
 /// The subject of the certificates. It is not verified.
@@ -43,9 +43,9 @@ impl Identity {
     ///
     /// # Errors
     /// If the system provides no randomness.
-    pub fn generate() -> Result<Self, String> {
+    pub fn generate() -> Result<Self, TlsError> {
         let made = rcgen::generate_simple_self_signed(vec![SUBJECT.to_owned()]);
-        let made = made.map_err(|error| format!("failed to generate a certificate: {error}"))?;
+        let made = made.map_err(TlsError::Generate)?;
         Ok(Self {
             certificate: made.cert.der().clone(),
             key: PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()),
@@ -61,14 +61,14 @@ impl Identity {
     ///
     /// # Errors
     /// If rustls rejects the certificate.
-    pub fn server(&self, trusted: TrustedFingerprints) -> Result<ServerTls, String> {
+    pub fn server(&self, trusted: TrustedFingerprints) -> Result<ServerTls, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
-            .map_err(|error| error.to_string())?
+            .map_err(TlsError::Rustls)?
             .with_client_cert_verifier(Pinned::new(provider, trusted))
             .with_single_cert(vec![self.certificate.clone()], self.key())
-            .map_err(|error| error.to_string())?;
+            .map_err(TlsError::Rustls)?;
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
         Ok(ServerTls::fixed(config))
     }
@@ -77,15 +77,15 @@ impl Identity {
     ///
     /// # Errors
     /// If rustls rejects the certificate.
-    pub fn client(&self, trusted: TrustedFingerprints) -> Result<ClientTls, String> {
+    pub fn client(&self, trusted: TrustedFingerprints) -> Result<ClientTls, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
-            .map_err(|error| error.to_string())?
+            .map_err(TlsError::Rustls)?
             .dangerous()
             .with_custom_certificate_verifier(Pinned::new(provider, trusted))
             .with_client_auth_cert(vec![self.certificate.clone()], self.key())
-            .map_err(|error| error.to_string())?;
+            .map_err(TlsError::Rustls)?;
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
         Ok(ClientTls::fixed(config))
     }

@@ -39,7 +39,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    client::{HEADER_BYTES_MAX, NoResponse, Settings},
+    client::{HEADER_BYTES_MAX, NoResponseError, Settings},
     dial::{Dialer, sentence},
     failures::{Failures, is_server_specific},
     url::{bare, without_usual_port},
@@ -119,7 +119,7 @@ struct HostConnections {
     /// Whether the last connection negotiated HTTP/1.
     is_exclusive: bool,
     /// The last connection error, and its time.
-    failure: Option<(Instant, NoResponse)>,
+    failure: Option<(Instant, NoResponseError)>,
     /// When the name was last resolved. `addresses` is the result, or empty if it is unknown.
     confirmed: Option<Instant>,
     addresses: HashSet<IpAddr>,
@@ -172,7 +172,7 @@ pub struct Body {
 
 /// A request that got no response.
 struct SendError {
-    why: NoResponse,
+    why: NoResponseError,
     /// The request, if nothing of it was sent.
     unsent: Option<Request<Full<Bytes>>>,
     /// Whether the response may never have started.
@@ -221,7 +221,7 @@ impl Pool {
     pub(super) async fn send(
         &self,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<Body>, NoResponse> {
+    ) -> Result<Response<Body>, NoResponseError> {
         *request.uri_mut() = without_usual_port(request.uri());
         let origin = Origin::of(request.uri())?;
         let host = self.host(&origin);
@@ -259,7 +259,7 @@ impl Pool {
         origin: &Origin,
         host: &Arc<Host>,
         after: Option<Instant>,
-    ) -> Result<Connection, NoResponse> {
+    ) -> Result<Connection, NoResponseError> {
         self.confirm(origin, host);
         if let Some(found) = self.shared.take(host, after) {
             return Ok(found);
@@ -300,7 +300,7 @@ impl Pool {
             let freed = host.freed.notified();
             tokio::select! {
                 opened = &mut opened => {
-                    let ended = |_| Err(NoResponse("the process is shutting down".to_owned()));
+                    let ended = |_| Err(NoResponseError::ShuttingDown);
                     return opened.unwrap_or_else(ended);
                 }
                 () = freed => if let Some(found) = self.shared.take(host, after) {
@@ -383,7 +383,7 @@ impl Shared {
         self: &Arc<Self>,
         origin: &Origin,
         host: &Host,
-    ) -> Result<Connection, NoResponse> {
+    ) -> Result<Connection, NoResponseError> {
         let opened = self.handshake(origin).await;
         let mut known = lock(&host.known);
         match &opened {
@@ -411,10 +411,9 @@ impl Shared {
         opened
     }
 
-    async fn handshake(&self, origin: &Origin) -> Result<Connection, NoResponse> {
+    async fn handshake(&self, origin: &Origin) -> Result<Connection, NoResponseError> {
         let place = origin.uri()?;
-        let stream = self.dialer.dial(&place, None).await;
-        let stream = stream.map_err(|error| NoResponse(error.to_string()))?;
+        let stream = self.dialer.dial(&place, None).await?;
         let state = Arc::new(ConnectionState {
             opened: Instant::now(),
             address: stream.address(),
@@ -424,7 +423,10 @@ impl Shared {
             failures: Failures::default(),
             streams_max: AtomicUsize::new(STREAMS_UNKNOWN),
         });
-        let failed = |error| NoResponse(format!("{}: {}", origin.1, sentence(error)));
+        let failed = |error| NoResponseError::Handshake {
+            authority: origin.1.to_string(),
+            source: Arc::new(error),
+        };
         if !stream.is_http2() {
             let (mut sender, connection) = self
                 .http1
@@ -593,21 +595,21 @@ impl ConnectionState {
 }
 
 impl Origin {
-    fn of(uri: &Uri) -> Result<Self, NoResponse> {
+    fn of(uri: &Uri) -> Result<Self, NoResponseError> {
         match (uri.scheme(), uri.authority()) {
             (Some(scheme), Some(authority)) => Ok(Self(scheme.clone(), authority.clone())),
-            _ => Err(NoResponse(format!(
+            _ => Err(NoResponseError::invalid_request(format!(
                 "{uri} is not a URL with a scheme and a host"
             ))),
         }
     }
 
-    fn uri(&self) -> Result<Uri, NoResponse> {
+    fn uri(&self) -> Result<Uri, NoResponseError> {
         let uri = Uri::builder()
             .scheme(self.0.clone())
             .authority(self.1.clone());
         let uri = uri.path_and_query("/").build();
-        uri.map_err(|error| NoResponse(error.to_string()))
+        uri.map_err(NoResponseError::invalid_request)
     }
 }
 
@@ -653,20 +655,22 @@ impl SendError {
             !error.is_parse() && !error.is_user(),
             reason == Some(h2::Reason::REFUSED_STREAM),
         );
-        let words = sentence(error);
-        // This error means that the server responded in another protocol.
-        let advice = match is_open && words.contains("invalid HTTP version") {
-            true => {
-                ": this port may use TLS, so try https; or it may serve gRPC, whereas \
-                 OTLP/HTTP usually uses port 4318"
-            }
-            false => "",
+        // This error means that the server responded in another protocol. hyper has no predicate for
+        // it.
+        let advice = if is_open && sentence(&error).contains("invalid HTTP version") {
+            ": this port may use TLS, so try https; or it may serve gRPC, whereas OTLP/HTTP \
+             usually uses port 4318"
+        } else {
+            ""
         };
         Self {
             unsent,
             is_lost,
             is_refused,
-            why: NoResponse(format!("{words}{advice}")),
+            why: NoResponseError::Connection {
+                source: Arc::new(error),
+                advice,
+            },
         }
     }
 }

@@ -31,6 +31,22 @@ pub struct Route {
     account: Option<Account>,
 }
 
+/// An invalid `proxy_url`. The message omits the URL, which may contain a password.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProxyUrlError {
+    /// It cannot be parsed.
+    #[error("proxy_url is not a URL: use http://host:port")]
+    Malformed,
+    /// It is a relative URL.
+    #[error("proxy_url lacks the scheme or the host: use http://host:port")]
+    Incomplete,
+    /// The scheme is neither HTTP, HTTPS nor SOCKS 5.
+    #[error(
+        "proxy_url has the unsupported scheme {0:?}: use http://host:port or socks5://host:port"
+    )]
+    UnsupportedScheme(String),
+}
+
 impl Proxy {
     /// No proxy for any destination.
     pub fn none() -> Self {
@@ -63,17 +79,14 @@ impl Proxy {
     /// # Errors
     /// If the URL is invalid or has an unsupported scheme. The message omits the URL, which may
     /// contain a password.
-    pub fn explicit(address: &str) -> Result<Self, String> {
+    pub fn explicit(address: &str) -> Result<Self, ProxyUrlError> {
         let route = Route::parse(address)?;
         if !matches!(
             route.address.scheme_str(),
             Some("http" | "https" | "socks5" | "socks5h")
         ) {
-            return Err(format!(
-                "proxy_url has the unsupported scheme {:?}: use http://host:port or \
-                 socks5://host:port",
-                route.address.scheme_str().unwrap_or_default()
-            ));
+            let scheme = route.address.scheme_str().unwrap_or_default();
+            return Err(ProxyUrlError::UnsupportedScheme(scheme.to_owned()));
         }
         Ok(Self {
             http: Some(route.clone()),
@@ -87,7 +100,7 @@ impl Proxy {
     ///
     /// # Errors
     /// As [`explicit`](Self::explicit).
-    pub fn explicit_except(address: &str, except: &str) -> Result<Self, String> {
+    pub fn explicit_except(address: &str, except: &str) -> Result<Self, ProxyUrlError> {
         let mut proxy = Self::explicit(address)?;
         if !except.is_empty() {
             proxy.exceptions = Some(Exceptions::parse(except));
@@ -118,22 +131,21 @@ impl Proxy {
 
 impl Route {
     /// Parses a proxy URL. The default scheme is `http`.
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, ProxyUrlError> {
         if !text.is_empty() && !text.contains("://") {
             return Self::parse(&format!("http://{text}"));
         }
-        let wrong = |why: &str| format!("proxy_url {why}: use http://host:port");
-        let uri: Uri = text.parse().map_err(|_| wrong("is not a URL"))?;
+        let uri: Uri = text.parse().map_err(|_| ProxyUrlError::Malformed)?;
         let (Some(scheme), Some(_)) = (uri.scheme(), uri.host().filter(|host| !host.is_empty()))
         else {
-            return Err(wrong("lacks the scheme or the host"));
+            return Err(ProxyUrlError::Incomplete);
         };
         let (scheme, (plain, account)) = (scheme.clone(), without_account(&uri));
         let authority = plain.authority().map_or("", Authority::as_str);
         let address = Uri::builder().scheme(scheme).authority(authority);
         let address = address.path_and_query("/").build();
         Ok(Self {
-            address: address.map_err(|_| wrong("is not a URL"))?,
+            address: address.map_err(|_| ProxyUrlError::Malformed)?,
             account,
         })
     }
@@ -291,7 +303,7 @@ mod tests {
         assert_eq!(route.address, "http://proxy:3128/");
         assert!(route.account().is_some());
         for address in ["ftp://proxy", "http://", ""] {
-            let error = Proxy::explicit(address).unwrap_err();
+            let error = Proxy::explicit(address).unwrap_err().to_string();
             assert!(error.contains("http://host:port"), "{address}: {error}");
         }
         let socks = Proxy::explicit("socks5://proxy").unwrap();

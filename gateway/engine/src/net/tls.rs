@@ -21,12 +21,15 @@ use rustls::{
 };
 use tokio::time::Instant;
 
-pub use super::pem::Pem;
 use super::{
     client_certificates::ClientCertificates,
     pem::Stamp,
     trust::{Trusted, add, add_system},
     x509::Certificate,
+};
+pub use super::{
+    pem::{Pem, PemError},
+    tls_error::TlsError,
 };
 
 /// Settings shared by servers and clients.
@@ -74,7 +77,7 @@ impl ServerTls {
         settings: Settings,
         clients: ClientCertificates,
         protocols: &'static [&'static str],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, TlsError> {
         let files = settings.files().chain(clients.authorities().cloned());
         let (interval, files) = (settings.reload_interval, files.collect());
         let make = move || server_config(&settings, &clients, protocols);
@@ -134,7 +137,7 @@ impl ClientTls {
         settings: Settings,
         skip_verify: bool,
         protocols: &'static [&'static str],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, TlsError> {
         let tls = Self {
             read: OnceLock::new(),
             settings,
@@ -154,7 +157,7 @@ impl ClientTls {
         settings: Settings,
         skip_verify: bool,
         protocols: &'static [&'static str],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, TlsError> {
         if !settings.files().any(|file| file.is_missing()) {
             return Self::new(settings, skip_verify, protocols);
         }
@@ -180,7 +183,7 @@ impl ClientTls {
     ///
     /// # Errors
     /// If a file is still missing or invalid.
-    pub fn config(&self) -> Result<Arc<ClientConfig>, String> {
+    pub fn config(&self) -> Result<Arc<ClientConfig>, TlsError> {
         if let Some(read) = self.read.get() {
             return Ok(read.get());
         }
@@ -193,11 +196,12 @@ impl ClientTls {
     }
 }
 
-type ConfigFactory<T> = dyn Fn() -> Result<T, String> + Send + Sync;
+type ConfigFactory<T> = dyn Fn() -> Result<T, TlsError> + Send + Sync;
 
 struct Reloading<T> {
     current: ArcSwap<T>,
-    make: Box<ConfigFactory<T>>,
+    /// `None` if the value is never reloaded.
+    make: Option<Box<ConfigFactory<T>>>,
     interval: Duration,
     files: Vec<Pem>,
     seen: Mutex<FileStates>,
@@ -213,8 +217,8 @@ impl<T> Reloading<T> {
     fn new(
         interval: Duration,
         files: Vec<Pem>,
-        make: impl Fn() -> Result<T, String> + Send + Sync + 'static,
-    ) -> Result<Self, String> {
+        make: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
+    ) -> Result<Self, TlsError> {
         // The metadata is taken first, so that a file that changes while it is read is read again.
         let seen = Mutex::new(FileStates {
             at: Instant::now(),
@@ -222,7 +226,7 @@ impl<T> Reloading<T> {
         });
         Ok(Self {
             current: ArcSwap::from_pointee(make()?),
-            make: Box::new(make),
+            make: Some(Box::new(make)),
             interval,
             files,
             seen,
@@ -233,7 +237,7 @@ impl<T> Reloading<T> {
     fn fixed(value: T) -> Self {
         Self {
             current: ArcSwap::from_pointee(value),
-            make: Box::new(|| Err("the configuration was not loaded from files".to_owned())),
+            make: None,
             interval: Duration::ZERO,
             files: Vec::new(),
             seen: Mutex::new(FileStates {
@@ -244,8 +248,10 @@ impl<T> Reloading<T> {
     }
 
     fn get(&self) -> Arc<T> {
-        if self.is_due() {
-            match (self.make)() {
+        if let Some(make) = &self.make
+            && self.is_due()
+        {
+            match make() {
                 Ok(fresh) => self.current.store(Arc::new(fresh)),
                 Err(error) => {
                     tracing::warn!(%error, "failed to reload TLS files; keeping the previous ones");
@@ -287,11 +293,11 @@ fn server_config(
     settings: &Settings,
     clients: &ClientCertificates,
     protocols: &[&str],
-) -> Result<ServerConfig, String> {
+) -> Result<ServerConfig, TlsError> {
     let provider = Arc::new(provider(settings)?);
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions(settings)?)
-        .map_err(|error| format!("TLS versions and cipher suites are incompatible: {error}"))?;
+        .map_err(TlsError::IncompatibleSuites)?;
     if let Some(ca) = &settings.ca {
         ca.certificates()?;
     }
@@ -299,8 +305,7 @@ fn server_config(
         None => builder.with_no_client_auth(),
         Some(verifier) => builder.with_client_cert_verifier(verifier),
     };
-    let shown = identity(settings, &provider)?
-        .ok_or("a TLS server needs a certificate and its key: set cert_file and key_file")?;
+    let shown = identity(settings, &provider)?.ok_or(TlsError::NoServerCertificate)?;
     let mut config = builder.with_cert_resolver(shown);
     config.alpn_protocols = alpn(protocols);
     Ok(config)
@@ -310,18 +315,20 @@ fn client_config(
     settings: &Settings,
     skip_verify: bool,
     protocols: &[&str],
-) -> Result<ClientConfig, String> {
+) -> Result<ClientConfig, TlsError> {
     let provider = Arc::new(provider(settings)?);
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions(settings)?)
-        .map_err(|error| format!("TLS versions and cipher suites are incompatible: {error}"))?;
+        .map_err(TlsError::IncompatibleSuites)?;
     let shown = identity(settings, &provider)?;
     let builder = if skip_verify {
         builder
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AnyServer(schemes(&provider))))
     } else {
-        let verifier = trusted(settings)?.of_servers(provider)?;
+        let verifier = trusted(settings)?
+            .of_servers(provider)
+            .map_err(TlsError::ServerVerifier)?;
         builder
             .dangerous()
             .with_custom_certificate_verifier(verifier)
@@ -341,7 +348,7 @@ fn alpn(protocols: &[&str]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-fn trusted(settings: &Settings) -> Result<Trusted, String> {
+fn trusted(settings: &Settings) -> Result<Trusted, TlsError> {
     let mut trusted = Trusted::empty();
     if let Some(ca) = &settings.ca {
         add(&mut trusted, ca)?;
@@ -356,19 +363,17 @@ fn trusted(settings: &Settings) -> Result<Trusted, String> {
 fn identity(
     settings: &Settings,
     provider: &CryptoProvider,
-) -> Result<Option<Arc<SingleCertAndKey>>, String> {
+) -> Result<Option<Arc<SingleCertAndKey>>, TlsError> {
     match (&settings.certificate, &settings.key) {
         (None, None) => Ok(None),
-        (Some(_), None) => Err("a certificate needs its key: set key_file or key_pem".to_owned()),
-        (None, Some(_)) => Err("a key needs its certificate: set cert_file or cert_pem".to_owned()),
+        (Some(_), None) => Err(TlsError::MissingKey),
+        (None, Some(_)) => Err(TlsError::MissingCertificate),
         (Some(certificate), Some(key)) => {
             let shown = certified(certificate.certificates()?, key.key()?, provider);
-            let shown = shown.map_err(|error| {
-                format!(
-                    "cannot use the certificate in {} with the key in {}: {error}",
-                    certificate.origin(),
-                    key.origin()
-                )
+            let shown = shown.map_err(|source| TlsError::KeyPair {
+                certificate: certificate.origin(),
+                key: key.origin(),
+                source,
             })?;
             Ok(Some(Arc::new(shown.into())))
         }
@@ -395,19 +400,15 @@ fn certified(
     }
 }
 
-fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
     // Versions before 1.2 are not supported, so a lower minimum is always satisfied.
     let min = version("min_version", &settings.min_version, OLDEST)?.max(OLDEST);
     let max = version("max_version", &settings.max_version, NEWEST)?;
     if max < OLDEST {
-        return Err(format!(
-            "max_version = {:?} is not supported: TLS 1.0 and 1.1 are insecure, use \"1.2\" or \
-             \"1.3\"",
-            settings.max_version
-        ));
+        return Err(TlsError::InsecureMaxVersion(settings.max_version.clone()));
     }
     if min > max {
-        return Err("min_version of TLS must not be above max_version".to_owned());
+        return Err(TlsError::VersionOrder);
     }
     let all: [(u8, &'static SupportedProtocolVersion); 2] = [(OLDEST, &TLS12), (NEWEST, &TLS13)];
     let within = all
@@ -470,16 +471,17 @@ fn is_weak(suite: &str) -> bool {
 const UNKNOWN_CURVE: &str = "P521";
 
 /// The minor number of a TLS version.
-fn version(argument: &str, name: &str, default: u8) -> Result<u8, String> {
+fn version(argument: &'static str, name: &str, default: u8) -> Result<u8, TlsError> {
     match name.strip_prefix("TLS ").unwrap_or(name) {
         "" => Ok(default),
         "1.0" | "TLS10" => Ok(0),
         "1.1" | "TLS11" => Ok(1),
         "1.2" => Ok(2),
         "1.3" => Ok(3),
-        _ => Err(format!(
-            "{argument} = {name:?} is not a TLS version, use \"1.2\" or \"1.3\""
-        )),
+        _ => Err(TlsError::UnknownVersion {
+            argument,
+            name: name.to_owned(),
+        }),
     }
 }
 
@@ -490,7 +492,7 @@ pub fn install_provider() {
     let _ = aws_lc_rs::default_provider().install_default();
 }
 
-fn provider(settings: &Settings) -> Result<CryptoProvider, String> {
+fn provider(settings: &Settings) -> Result<CryptoProvider, TlsError> {
     let mut provider = aws_lc_rs::default_provider();
     if !settings.cipher_suites.is_empty() {
         let mut suites = provider.cipher_suites.clone();
@@ -513,7 +515,7 @@ fn provider(settings: &Settings) -> Result<CryptoProvider, String> {
     Ok(provider)
 }
 
-fn suite(offered: &[SupportedCipherSuite], name: &str) -> Result<rustls::CipherSuite, String> {
+fn suite(offered: &[SupportedCipherSuite], name: &str) -> Result<rustls::CipherSuite, TlsError> {
     // rustls writes TLS13_AES_128_GCM_SHA256 where the standard and Go write TLS_AES_....
     let matches = |suite: &&SupportedCipherSuite| {
         let own = format!("{:?}", suite.suite());
@@ -523,27 +525,21 @@ fn suite(offered: &[SupportedCipherSuite], name: &str) -> Result<rustls::CipherS
         .iter()
         .find(matches)
         .map(SupportedCipherSuite::suite)
-        .ok_or_else(|| {
-            format!(
-                "cipher suite {name:?} is not supported: suites without forward secrecy or \
-                 authenticated encryption are not offered; use one of {}",
-                offered
-                    .iter()
-                    .map(|suite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_"))
-                    .collect::<Vec<_>>()
-                    .join(", ")
-            )
+        .ok_or_else(|| TlsError::UnsupportedSuite {
+            name: name.to_owned(),
+            offered: offered
+                .iter()
+                .map(|suite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_"))
+                .collect(),
         })
 }
 
-fn group(name: &str) -> Result<&'static dyn SupportedKxGroup, String> {
+fn group(name: &str) -> Result<&'static dyn SupportedKxGroup, TlsError> {
     match name {
         "X25519" => Ok(aws_lc_rs::kx_group::X25519),
         "P256" => Ok(aws_lc_rs::kx_group::SECP256R1),
         "P384" => Ok(aws_lc_rs::kx_group::SECP384R1),
-        _ => Err(format!(
-            "curve {name:?} is not supported, use \"X25519\", \"P256\" or \"P384\""
-        )),
+        _ => Err(TlsError::UnsupportedCurve(name.to_owned())),
     }
 }
 
@@ -617,6 +613,7 @@ mod tests {
         change(&mut settings);
         ServerTls::new(settings, ClientCertificates::Unasked, &[])
             .err()
+            .map(|error| error.to_string())
             .unwrap_or_default()
     }
 
@@ -724,7 +721,12 @@ mod tests {
         };
         assert!(ClientTls::new(settings.clone(), false, &[]).is_err());
         let tls = ClientTls::awaiting_files(settings.clone(), false, &[]).unwrap();
-        assert!(tls.config().unwrap_err().contains("cannot read"));
+        assert!(
+            tls.config()
+                .unwrap_err()
+                .to_string()
+                .contains("cannot read")
+        );
         std::fs::write(&path, "no certificate").unwrap();
         assert!(ClientTls::awaiting_files(settings, false, &[]).is_err());
         let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();

@@ -16,12 +16,12 @@ use rustls::{
     crypto::CryptoProvider,
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::{
-        ParsedCertificate, WebPkiClientVerifier,
+        ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier,
         danger::{ClientCertVerified, ClientCertVerifier},
     },
 };
 
-use super::{pem::Pem, signatures::Signatures, x509::Certificate};
+use super::{pem::Pem, signatures::Signatures, tls::TlsError, x509::Certificate};
 
 /// A set of trusted CAs.
 #[derive(Debug)]
@@ -32,22 +32,18 @@ pub(super) struct Trusted {
 }
 
 /// Adds the system's CAs.
-pub(super) fn add_system(trusted: &mut Trusted) -> Result<(), String> {
+pub(super) fn add_system(trusted: &mut Trusted) -> Result<(), TlsError> {
     // Unparsable certificates are skipped, because system stores often contain some.
     let found = rustls_native_certs::load_native_certs().certs;
     trusted.roots.add_parsable_certificates(found);
     if trusted.roots.is_empty() {
-        return Err(
-            "the system has no CA certificates: install the ca-certificates package, or \
-             configure a CA file"
-                .to_owned(),
-        );
+        return Err(TlsError::NoSystemCa);
     }
     Ok(())
 }
 
 /// Adds the certificates in `ca`, of which at least one must be usable.
-pub(super) fn add(trusted: &mut Trusted, ca: &Pem) -> Result<(), String> {
+pub(super) fn add(trusted: &mut Trusted, ca: &Pem) -> Result<(), TlsError> {
     let (mut added, mut left_out) = (0, None);
     for certificate in ca.certificates()? {
         match trusted.roots.add(certificate.clone()) {
@@ -59,10 +55,10 @@ pub(super) fn add(trusted: &mut Trusted, ca: &Pem) -> Result<(), String> {
         }
     }
     match left_out {
-        Some(error) if added == 0 => Err(format!(
-            "cannot trust a certificate in {}: {error}",
-            ca.origin()
-        )),
+        Some(source) if added == 0 => Err(TlsError::InvalidCa {
+            origin: ca.origin(),
+            source,
+        }),
         Some(error) => {
             tracing::warn!("ignoring a certificate in {}: {error}", ca.origin());
             Ok(())
@@ -92,10 +88,10 @@ impl Trusted {
     pub(super) fn of_servers(
         self,
         provider: Arc<CryptoProvider>,
-    ) -> Result<Arc<dyn ServerCertVerifier>, String> {
+    ) -> Result<Arc<dyn ServerCertVerifier>, VerifierBuilderError> {
         let builder =
             WebPkiServerVerifier::builder_with_provider(self.roots.into(), provider.clone());
-        let webpki = builder.build().map_err(|error| error.to_string())?;
+        let webpki = builder.build()?;
         Ok(Arc::new(Servers {
             webpki,
             named: self.named,
@@ -111,7 +107,7 @@ impl Trusted {
         self,
         provider: Arc<CryptoProvider>,
         required: bool,
-    ) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    ) -> Result<Arc<dyn ClientCertVerifier>, VerifierBuilderError> {
         let roots = Arc::new(self.roots);
         let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
         let builder = if required {
@@ -120,7 +116,7 @@ impl Trusted {
             builder.allow_unauthenticated()
         };
         Ok(Arc::new(Clients {
-            webpki: builder.build().map_err(|error| error.to_string())?,
+            webpki: builder.build()?,
             roots,
             named: self.named,
             signatures: Signatures(provider),
@@ -326,7 +322,7 @@ mod tests {
             let sent = stream.write_all(b"!").await;
             sent.map_err(|error| error.to_string())
         };
-        let connector = TlsConnector::from(client.config()?);
+        let connector = TlsConnector::from(client.config().map_err(|error| error.to_string())?);
         let asking = async {
             let name = ServerName::try_from("localhost").unwrap();
             let stream = connector.connect(name, near).await;

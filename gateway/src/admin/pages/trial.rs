@@ -111,12 +111,8 @@ pub(super) async fn run(visit: PageRequest, Path(id): Path<String>, form: Bytes)
     };
     let allowed = check_single_block(&after, view.local_id());
     let answer = match allowed.and_then(|()| trial_files::check(&task.before, &task.after)) {
-        Err((line, message)) => {
-            trial.faults.push(BlockDiagnostic {
-                line,
-                is_error: true,
-                message,
-            });
+        Err(diagnostic) => {
+            trial.faults.push(diagnostic);
             Ok(Answer::default())
         }
         Ok(()) => {
@@ -218,7 +214,7 @@ async fn capture(app: &App, id: &str, wait: Duration) -> Option<(String, String)
 }
 
 /// Checks that `text` contains exactly one block, that of the component `id`.
-fn check_single_block(text: &str, id: &str) -> Result<(), (u32, String)> {
+fn check_single_block(text: &str, id: &str) -> Result<(), BlockDiagnostic> {
     let source = SourceFile::new("block", text);
     let (file, found) = syntax::parse(&source);
     if found.has_errors() {
@@ -236,10 +232,11 @@ fn check_single_block(text: &str, id: &str) -> Result<(), (u32, String)> {
         None if file.body.statements.len() == 1 => Ok(()),
         other => {
             let line = other.map_or(1, |other| source.line_of(other.span().start));
-            Err((
+            Err(BlockDiagnostic {
                 line,
-                format!("only {id} can be changed here, and it must appear exactly once"),
-            ))
+                is_error: true,
+                message: format!("only {id} can be changed here, and it must appear exactly once"),
+            })
         }
     }
 }

@@ -4,6 +4,7 @@ use syntax::{
     FieldKind, Schema, SourceFile,
     ast::{Body, Statement},
 };
+use ui::BlockDiagnostic;
 
 use crate::app::App;
 
@@ -20,19 +21,20 @@ struct FileAttribute {
 ///
 /// # Errors
 /// The line of the first new file, and a message.
-pub(super) fn check(before: &str, after: &str) -> Result<(), (u32, String)> {
+pub(super) fn check(before: &str, after: &str) -> Result<(), BlockDiagnostic> {
     let running = file_attributes(before);
     let is_new = |changed: &FileAttribute| {
         changed.value != "\"\"" && !running.iter().any(|file| file.value == changed.value)
     };
     match file_attributes(after).into_iter().find(is_new) {
         None => Ok(()),
-        Some(FileAttribute { name, line, .. }) => Err((
+        Some(FileAttribute { name, line, .. }) => Err(BlockDiagnostic {
             line,
-            format!(
+            is_error: true,
+            message: format!(
                 "{name} cannot be changed here: only files in the running configuration are read"
             ),
-        )),
+        }),
     }
 }
 
@@ -92,7 +94,7 @@ mod tests {
                 ("\"/known\" + \"/../other\"", Err(line)),
             ] {
                 let checked = check(&block("\"/known\""), &block(path));
-                assert_eq!(checked.map_err(|(line, _)| line), expected, "{path}");
+                assert_eq!(checked.map_err(|found| found.line), expected, "{path}");
             }
         }
     }

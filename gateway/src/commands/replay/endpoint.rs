@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 use super::print_notice;
 use crate::{
     cli::ReplayOptions,
+    commands::CommandError,
     delivery::{
         Refused, Verdict,
         classify::{
@@ -86,7 +87,7 @@ enum Outcome {
 }
 
 impl Endpoint {
-    pub(super) fn new(options: &ReplayOptions) -> Result<Self, String> {
+    pub(super) fn new(options: &ReplayOptions) -> Result<Self, CommandError> {
         let named = |why| format!("{} {why}", options.url);
         let (url, mut arguments) = HttpClientArguments::default()
             .at(&options.url)
@@ -183,7 +184,7 @@ impl Endpoint {
                 RESPONSE_BYTES_MAX,
             );
             let (after, why) = match answer.await {
-                Err(why) => (None, why),
+                Err(error) => (None, error.to_string()),
                 Ok(answer) => {
                     let (head, body) = answer.into_parts();
                     if head.status == StatusCode::NOT_FOUND {

@@ -7,16 +7,17 @@
 mod authorization;
 mod client;
 mod credential;
+mod error;
 mod oauth2;
-
 mod tls;
 mod url;
 
 pub use authorization::{Authorization, BasicAuth};
 pub use client::{HttpClient, resolve};
+pub use error::{CredentialsError, HttpClientError, RequestError, TokenError};
 pub use oauth2::OAuth2;
-pub use tls::TlsConfig;
-pub use url::url;
+pub use tls::{TlsConfig, TlsConfigError};
+pub use url::{UrlError, url};
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,7 +25,7 @@ use credential::given;
 use engine::net::{
     client::{Client, Settings},
     dial,
-    proxy::Proxy,
+    proxy::{Proxy, ProxyUrlError},
     tls::ClientTls,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -141,7 +142,7 @@ impl HttpClientArguments {
     ///
     /// # Errors
     /// See [`HttpClient::new`].
-    pub fn plain_client(&self) -> Result<Client, String> {
+    pub fn plain_client(&self) -> Result<Client, HttpClientError> {
         settings(self.proxy(), self.tls_config.as_ref(), false).map(Client::new)
     }
 
@@ -181,7 +182,7 @@ impl HttpClientArguments {
     pub fn check(&self) -> Result<(), ArgumentError> {
         let mut given = self.credentials();
         if let (Some(first), Some(second)) = (given.next(), given.next()) {
-            return Err((
+            return Err(ArgumentError::new(
                 second,
                 format!("and {first} are mutually exclusive; set only one"),
             ));
@@ -202,20 +203,23 @@ impl HttpClientArguments {
 
 impl ProxyArguments<'_> {
     fn check(&self) -> Result<(), ArgumentError> {
-        let without =
-            |argument, needs: &str| Err((argument, format!("has no effect without {needs}")));
+        let without = |argument, needs: &str| {
+            Err(ArgumentError::new(
+                argument,
+                format!("has no effect without {needs}"),
+            ))
+        };
         if self.from_environment && !self.url.is_empty() {
-            return Err((
+            return Err(ArgumentError::new(
                 "proxy_url",
-                "and proxy_from_environment are mutually exclusive; set only one".to_owned(),
+                "and proxy_from_environment are mutually exclusive; set only one",
             ));
         }
         if self.from_environment && !self.no_proxy.is_empty() {
-            return Err((
+            return Err(ArgumentError::new(
                 "no_proxy",
                 "and proxy_from_environment are mutually exclusive; use the NO_PROXY \
-                 environment variable"
-                    .to_owned(),
+                 environment variable",
             ));
         }
         if self.url.is_empty() && !self.no_proxy.is_empty() {
@@ -230,7 +234,7 @@ impl ProxyArguments<'_> {
         headers("proxy_connect_header", self.headers).map(drop)
     }
 
-    fn proxy(&self) -> Result<Proxy, String> {
+    fn proxy(&self) -> Result<Proxy, ProxyUrlError> {
         match (self.url, self.from_environment) {
             ("", true) => Ok(Proxy::from_environment()),
             ("", false) => Ok(Proxy::none()),
@@ -244,7 +248,7 @@ fn settings(
     proxy: ProxyArguments<'_>,
     tls: Option<&TlsConfig>,
     http2: bool,
-) -> Result<Settings, String> {
+) -> Result<Settings, HttpClientError> {
     let protocols: &[&str] = if http2 {
         &["h2", "http/1.1"]
     } else {
@@ -255,7 +259,7 @@ fn settings(
         dial: dial::Settings {
             tls: client_tls(tls, protocols)?,
             proxy: Some(proxy.proxy()?),
-            proxy_headers: proxy_headers.map_err(|(argument, why)| format!("{argument} {why}"))?,
+            proxy_headers: proxy_headers?,
             server_name: tls.and_then(TlsConfig::server_name),
             ..dial::Settings::default()
         },
@@ -272,7 +276,7 @@ fn settings(
 fn client_tls(
     tls: Option<&TlsConfig>,
     protocols: &'static [&'static str],
-) -> Result<Option<Arc<ClientTls>>, String> {
+) -> Result<Option<Arc<ClientTls>>, TlsConfigError> {
     match tls {
         Some(tls) => tls.client(protocols).map(Some),
         None => Ok(TlsConfig::default().client(protocols).ok()),
@@ -307,7 +311,7 @@ fn headers(
 ) -> Result<HeaderMap, ArgumentError> {
     let mut headers = HeaderMap::new();
     for (name, values) in given {
-        let wrong = |why: &str| (argument, format!("contains {name:?}, {why}"));
+        let wrong = |why: &str| ArgumentError::new(argument, format!("contains {name:?}, {why}"));
         let header = HeaderName::from_bytes(name.as_bytes())
             .map_err(|_| wrong("which is not a valid HTTP header name"))?;
         if argument == "http_headers" && RESERVED.contains(&header) {

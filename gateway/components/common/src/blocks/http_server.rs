@@ -11,9 +11,10 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
     net::{
         Address, Server,
+        listener::AddressError,
         server::{Limits, Versions},
     },
 };
@@ -75,7 +76,7 @@ impl HttpServer {
     ///
     /// # Errors
     /// Fails if the address is invalid.
-    pub fn address(&self) -> Result<Address, String> {
+    pub fn address(&self) -> Result<Address, AddressError> {
         let (host, port) = (self.listen_address.as_str(), self.listen_port);
         let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
         Address::new(
@@ -135,7 +136,7 @@ impl HttpServer {
         ctx: &ComponentContext,
         receiver: impl Receiver<B>,
         stop: CancellationToken,
-    ) -> Result<(), String>
+    ) -> Result<(), ComponentError>
     where
         B: Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use engine::boxed;
+use engine::{boxed, graph::ComponentError};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
@@ -44,12 +44,12 @@ impl PolledUrl {
             ("poll_timeout", self.poll_timeout),
         ] {
             if value.is_zero() {
-                return Err((name, "must be greater than 0".to_owned()));
+                return Err(ArgumentError::new(name, "must be greater than 0"));
             }
         }
         if self.poll_timeout >= self.poll_frequency {
             let why = "must be less than poll_frequency";
-            return Err(("poll_timeout", why.to_owned()));
+            return Err(ArgumentError::new("poll_timeout", why));
         }
         self.request().map(drop)
     }
@@ -57,7 +57,8 @@ impl PolledUrl {
     fn request(&self) -> Result<Request<Bytes>, ArgumentError> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
-            let wrong = |why: &str| ("headers", format!("contains {name:?}, {why}"));
+            let wrong =
+                |why: &str| ArgumentError::new("headers", format!("contains {name:?}, {why}"));
             let value = HeaderValue::from_str(value);
             let value = value.map_err(|_| wrong("whose value is not a valid HTTP header value"))?;
             let name = HeaderName::from_bytes(name.as_bytes());
@@ -67,9 +68,10 @@ impl PolledUrl {
             );
         }
         let method = Method::from_bytes(self.method.as_bytes());
-        let method = method.map_err(|_| ("method", "is not a valid HTTP method".to_owned()))?;
+        let method =
+            method.map_err(|_| ArgumentError::new("method", "is not a valid HTTP method"))?;
         let mut request = Request::new(Bytes::from(self.body.clone()));
-        *request.uri_mut() = url(&self.url).map_err(|why| ("url", why))?;
+        *request.uri_mut() = url(&self.url).map_err(|why| ArgumentError::new("url", why))?;
         *request.method_mut() = method;
         *request.headers_mut() = headers;
         Ok(request)
@@ -90,14 +92,17 @@ impl PolledUrl {
     /// # Errors
     /// Fails on a timeout, an oversized response or any status other than 200.
     #[boxed]
-    pub async fn ask(&self, client: &HttpClient, bytes_max: usize) -> Result<Bytes, String> {
-        let request = self.request();
-        let request = request.map_err(|(name, why)| format!("{name} {why}"))?;
+    pub async fn ask(
+        &self,
+        client: &HttpClient,
+        bytes_max: usize,
+    ) -> Result<Bytes, ComponentError> {
+        let request = self.request()?;
         let asked = client.send_whole(request, self.poll_timeout, bytes_max);
         let answer = asked.await?;
         match answer.status() {
             StatusCode::OK => Ok(answer.into_body()),
-            status => Err(format!("{} returned {status}", self.url)),
+            status => Err(format!("{} returned {status}", self.url).into()),
         }
     }
 }

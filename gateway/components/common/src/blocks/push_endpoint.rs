@@ -7,13 +7,14 @@ use engine::{
     batch::Tenant,
     boxed,
     delivery::{Endpoint, Endpoints, Retry, Verdict},
+    graph::ComponentError,
     net::tenant::TENANT_HEADER,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Uri};
 use md5::{Digest, Md5};
 
 use super::{
-    http_client::{HttpClient, HttpClientArguments},
+    http_client::{HttpClient, HttpClientArguments, RequestError},
     user,
 };
 use crate::ArgumentError;
@@ -61,16 +62,33 @@ const BACKOFF_MULTIPLIER: f64 = 2.0;
 /// Backoff jitter as a fraction, so that nodes do not retry in lockstep.
 const BACKOFF_JITTER: f64 = 0.2;
 
+/// An invalid endpoint URL, without its credentials. The message reads on from the argument's name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("is {0:?}, expected http:// or https:// and a host")]
+pub struct EndpointUrlError(String);
+
+/// An invalid entry of `headers`. The message reads on from the argument's name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HeaderError {
+    /// The name is invalid.
+    #[error("contains {0:?}, which is not a valid HTTP header name")]
+    Name(String),
+    /// The value of the named header is invalid.
+    #[error("contains {0:?}, whose value is not a valid HTTP header value")]
+    Value(String),
+}
+
 impl PushEndpoint {
     fn check(&self) -> Result<(), ArgumentError> {
-        self.header_map().map_err(|message| ("headers", message))?;
+        self.header_map()
+            .map_err(|message| ArgumentError::new("headers", message))?;
         for (argument, time) in [
             ("min_backoff_period", self.min_backoff_period),
             ("max_backoff_period", self.max_backoff_period),
             ("remote_timeout", self.remote_timeout),
         ] {
             if time.is_zero() {
-                return Err((argument, "must be greater than 0".to_owned()));
+                return Err(ArgumentError::new(argument, "must be greater than 0"));
             }
         }
         Ok(())
@@ -90,9 +108,9 @@ impl PushEndpoint {
     ///
     /// # Errors
     /// Fails unless it is an HTTP or HTTPS URL with a host.
-    pub fn url(&self) -> Result<Uri, String> {
+    pub fn url(&self) -> Result<Uri, EndpointUrlError> {
         let text = self.shown_url();
-        let wrong = || format!("is {text:?}, expected http:// or https:// and a host");
+        let wrong = || EndpointUrlError(text.clone());
         let url: Uri = text.parse().map_err(|_| wrong())?;
         let is_http = matches!(url.scheme_str(), Some("http" | "https"));
         if is_http && url.host().is_some() {
@@ -135,14 +153,13 @@ impl PushEndpoint {
     ///
     /// # Errors
     /// Fails if a name or value is invalid.
-    pub fn header_map(&self) -> Result<HeaderMap, String> {
+    pub fn header_map(&self) -> Result<HeaderMap, HeaderError> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
             let header = HeaderName::from_bytes(name.as_bytes())
-                .map_err(|_| format!("contains {name:?}, which is not a valid HTTP header name"))?;
-            let value = HeaderValue::from_str(value).map_err(|_| {
-                format!("contains {name:?}, whose value is not a valid HTTP header value")
-            })?;
+                .map_err(|_| HeaderError::Name(name.clone()))?;
+            let value =
+                HeaderValue::from_str(value).map_err(|_| HeaderError::Value(name.clone()))?;
             headers.insert(header, value);
         }
         Ok(headers)
@@ -179,7 +196,7 @@ impl PushEndpoint {
 /// Sends requests to an endpoint.
 pub struct Pusher {
     client: HttpClient,
-    url: Result<Uri, String>,
+    url: Result<Uri, ArgumentError>,
     headers: HeaderMap,
     timeout: Duration,
 }
@@ -189,10 +206,12 @@ impl Pusher {
     ///
     /// # Errors
     /// The message names the invalid argument.
-    pub fn new(endpoint: &PushEndpoint) -> Result<Self, String> {
+    pub fn new(endpoint: &PushEndpoint) -> Result<Self, ComponentError> {
         Ok(Self {
             client: HttpClient::new(&endpoint.client())?,
-            url: endpoint.url().map_err(|why| format!("url {why}")),
+            url: endpoint
+                .url()
+                .map_err(|error| ArgumentError::new("url", error)),
             headers: endpoint.header_map()?,
             timeout: endpoint.remote_timeout,
         })
@@ -202,8 +221,8 @@ impl Pusher {
     ///
     /// # Errors
     /// Fails if the configured URL is invalid.
-    pub fn url(&self) -> Result<&Uri, String> {
-        self.url.as_ref().map_err(String::clone)
+    pub fn url(&self) -> Result<&Uri, ArgumentError> {
+        self.url.as_ref().map_err(Clone::clone)
     }
 
     /// Makes one attempt to send `body` on behalf of `tenant`.
@@ -234,17 +253,19 @@ impl Pusher {
         let answer = self.client.deliver(request, &private, timeout, bytes_max);
         match answer.await {
             Ok(answer) => Ok(answer),
-            Err(message) => Err(no_answer(&self.client, message).await),
+            Err(error) => Err(no_answer(&self.client, error).await),
         }
     }
 }
 
 /// Classifies a request that got no response. If credentials are unavailable, it was never sent.
 #[boxed]
-pub async fn no_answer(client: &HttpClient, message: String) -> Verdict {
+pub async fn no_answer(client: &HttpClient, error: RequestError) -> Verdict {
     match client.check_credentials().await {
-        Ok(()) => Verdict::no_answer(message),
-        Err(message) => Verdict::Unready { message },
+        Ok(()) => Verdict::no_answer(error.to_string()),
+        Err(error) => Verdict::Unready {
+            message: error.to_string(),
+        },
     }
 }
 
@@ -381,7 +402,13 @@ mod tests {
             let warnings = crate::testing::warnings::<PushEndpoint>(&text);
             assert!(warnings[0].contains("data is queued"), "{warnings:?}");
             let pusher = Pusher::new(&endpoint(&text).unwrap()).unwrap();
-            assert!(pusher.url().unwrap_err().contains("expected http://"));
+            assert!(
+                pusher
+                    .url()
+                    .unwrap_err()
+                    .to_string()
+                    .contains("expected http://")
+            );
         }
     }
 

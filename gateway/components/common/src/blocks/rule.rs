@@ -32,11 +32,16 @@ pub struct RuleBlock {
     pub target_label: String,
 }
 
+/// An invalid `rule` block.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("rule: {0}")]
+pub struct RuleBlockError(#[source] RuleError);
+
 impl RuleBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.compile() {
             Ok(_) => Ok(()),
-            Err(RuleError { argument, message }) => Err((argument, message)),
+            Err(RuleError { argument, message }) => Err(ArgumentError::new(argument, message)),
         }
     }
 
@@ -61,9 +66,7 @@ impl RuleBlock {
 ///
 /// # Errors
 /// Fails on the first invalid rule. Each block was already validated when it was decoded.
-pub fn compile(blocks: &[RuleBlock]) -> Result<Rules, String> {
+pub fn compile(blocks: &[RuleBlock]) -> Result<Rules, RuleBlockError> {
     let rules: Result<Vec<Rule>, RuleError> = blocks.iter().map(RuleBlock::compile).collect();
-    rules
-        .map(Rules::new)
-        .map_err(|error| format!("rule: {error}"))
+    rules.map(Rules::new).map_err(RuleBlockError)
 }

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use engine::net::{
     client_certificates::ClientCertificates,
     server::Versions,
-    tls::{Pem, ServerTls, Settings, left_out},
+    tls::{Pem, ServerTls, Settings, TlsError, left_out},
 };
 use syntax::Secret;
 
@@ -125,6 +125,20 @@ pub struct WindowsClientFilter {
     pub template_id: String,
 }
 
+/// An invalid `tls` block of a server.
+#[derive(Debug, thiserror::Error)]
+pub enum ServerTlsError {
+    /// `min_version` or `max_version` is unknown.
+    #[error("invalid TLS version {0:?}: expected \"TLS12\" or \"TLS13\"")]
+    Version(String),
+    /// An entry of `curve_preferences` is unknown.
+    #[error("invalid curve {0:?}: expected \"X25519\", \"CurveP256\" or \"CurveP384\"")]
+    Curve(String),
+    /// The files cannot be loaded, or the settings are incompatible.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+}
+
 impl Tls {
     /// Validates the arguments.
     ///
@@ -134,7 +148,7 @@ impl Tls {
         if self.windows_certificate_filter.is_some() {
             let reason =
                 "is not supported: Corten does not run on Windows; use cert_file and key_file";
-            return Err(("windows_certificate_filter", reason.to_owned()));
+            return Err(ArgumentError::new("windows_certificate_filter", reason));
         }
         let has = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
         let has_key = self
@@ -151,13 +165,13 @@ impl Tls {
             let other = name.replace("_pem", "_file");
             match (text, file) {
                 (true, true) => {
-                    return Err((
+                    return Err(ArgumentError::new(
                         name,
                         format!("and {other} are mutually exclusive; set only one"),
                     ));
                 }
                 (false, false) if name != "client_ca_pem" => {
-                    return Err((name, format!("or {other} must be set")));
+                    return Err(ArgumentError::new(name, format!("or {other} must be set")));
                 }
                 _ => {}
             }
@@ -166,14 +180,14 @@ impl Tls {
             && self.client_auth_type == ClientAuthType::NoClientCert
         {
             let reason = "must not be \"NoClientCert\" when client_ca_pem or client_ca_file is set";
-            return Err(("client_auth_type", reason.to_owned()));
+            return Err(ArgumentError::new("client_auth_type", reason));
         }
-        version(&self.min_version).map_err(|error| ("min_version", error))?;
-        version(&self.max_version).map_err(|error| ("max_version", error))?;
+        version(&self.min_version).map_err(|error| ArgumentError::new("min_version", error))?;
+        version(&self.max_version).map_err(|error| ArgumentError::new("max_version", error))?;
         let curves = self.curve_preferences.iter().map(|name| curve(name));
         curves
             .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| ("curve_preferences", error))?;
+            .map_err(|error| ArgumentError::new("curve_preferences", error))?;
         Ok(())
     }
 
@@ -188,7 +202,7 @@ impl Tls {
     ///
     /// # Errors
     /// The message names the invalid argument or file.
-    pub fn server(&self) -> Result<ServerTls, String> {
+    pub fn server(&self) -> Result<ServerTls, ServerTlsError> {
         let key_pem = self.key_pem.as_ref().map(Secret::expose);
         let curves = self.curve_preferences.iter().map(|name| curve(name));
         let settings = Settings {
@@ -201,7 +215,11 @@ impl Tls {
             reload_interval: CERTIFICATE_AGE,
             ..Settings::default()
         };
-        ServerTls::new(settings, self.clients(), Versions::All.alpn())
+        Ok(ServerTls::new(
+            settings,
+            self.clients(),
+            Versions::All.alpn(),
+        )?)
     }
 
     fn clients(&self) -> ClientCertificates {
@@ -233,24 +251,20 @@ fn pem(text: Option<&str>, file: &Option<String>) -> Option<Pem> {
 }
 
 /// Converts this block's TLS version name to the common form.
-fn version(name: &str) -> Result<&'static str, String> {
+fn version(name: &str) -> Result<&'static str, ServerTlsError> {
     match name {
         "TLS12" => Ok("1.2"),
         "TLS13" => Ok("1.3"),
         "TLS10" => Ok("1.0"),
         "TLS11" => Ok("1.1"),
-        _ => Err(format!(
-            "invalid TLS version {name:?}: expected \"TLS12\" or \"TLS13\""
-        )),
+        _ => Err(ServerTlsError::Version(name.to_owned())),
     }
 }
 
 /// Converts this block's key exchange group name to the common form.
-fn curve(name: &str) -> Result<String, String> {
+fn curve(name: &str) -> Result<String, ServerTlsError> {
     match name {
         "X25519" | "CurveP256" | "CurveP384" | "CurveP521" => Ok(name.replace("Curve", "")),
-        _ => Err(format!(
-            "invalid curve {name:?}: expected \"X25519\", \"CurveP256\" or \"CurveP384\""
-        )),
+        _ => Err(ServerTlsError::Curve(name.to_owned())),
     }
 }

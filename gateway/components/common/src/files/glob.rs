@@ -65,15 +65,25 @@ enum Kind {
     Other,
 }
 
+/// An invalid glob pattern.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum GlobError {
+    /// A `[` or `{` is not closed.
+    #[error("invalid glob pattern {0:?}: a bracket or brace is not closed")]
+    Unclosed(String),
+    /// It cannot be compiled or expanded.
+    #[error("invalid glob pattern {0:?}")]
+    Invalid(String),
+}
+
 impl Glob {
     /// Compiles a pattern.
     ///
     /// # Errors
     /// Fails if the pattern is invalid, such as with an unclosed bracket or brace.
-    pub fn new(pattern: &str) -> Result<Self, String> {
-        let unclosed =
-            || format!("invalid glob pattern {pattern:?}: a bracket or brace is not closed");
-        let bad = || format!("invalid glob pattern {pattern:?}");
+    pub fn new(pattern: &str) -> Result<Self, GlobError> {
+        let unclosed = || GlobError::Unclosed(pattern.to_owned());
+        let bad = || GlobError::Invalid(pattern.to_owned());
         let compile = |pattern: &str| {
             let source = translate(pattern).ok_or_else(unclosed)?;
             Regex::new(&format!("^{source}$")).map_err(|_| bad())
@@ -82,7 +92,7 @@ impl Glob {
         let mut expansions = Vec::new();
         for expansion in alternatives(pattern).ok_or_else(bad)? {
             let steps = expansion.split('/').filter(|step| !step.is_empty()).map(
-                |step| -> Result<Segment, String> {
+                |step| -> Result<Segment, GlobError> {
                     Ok(match step {
                         "**" => Segment::Folders,
                         _ if step.contains(is_special) => Segment::Match(compile(step)?),
@@ -91,7 +101,7 @@ impl Glob {
                 },
             );
             let root = if expansion.starts_with('/') { "/" } else { "." };
-            expansions.push((root, steps.collect::<Result<Vec<Segment>, String>>()?));
+            expansions.push((root, steps.collect::<Result<Vec<Segment>, _>>()?));
         }
         Ok(Self {
             regex,

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use engine::{batch::Labels, boxed};
+use engine::{batch::Labels, boxed, graph::ComponentError};
 use tail::{FileRegistry, Start, System, Tailer};
 use tokio::{
     task::JoinSet,
@@ -85,7 +85,7 @@ impl<S: Source> Logs<S> {
     /// # Errors
     /// Fails if the positions cannot be loaded from the WAL.
     #[boxed]
-    pub async fn follow(&mut self, targets: Vec<(String, Labels)>) -> Result<(), String> {
+    pub async fn follow(&mut self, targets: Vec<(String, Labels)>) -> Result<(), ComponentError> {
         self.wanted = self.ranked(targets);
         self.last_search = self
             .source

@@ -15,7 +15,7 @@ use std::{future::Future, time::Duration};
 use tail::{Line, ReadPosition, Start};
 use tokio::sync::Semaphore;
 
-pub use glob::Glob;
+pub use glob::{Glob, GlobError};
 pub use logs::Logs;
 pub use pattern::Pattern;
 pub use places::{FilePositions, numbers};

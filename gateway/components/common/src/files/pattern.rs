@@ -8,7 +8,7 @@ use std::{
 
 use engine::discovery::Target;
 
-use super::Glob;
+use super::{Glob, GlobError};
 
 /// A glob pattern with the labels for its matches.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ impl Pattern {
     ///
     /// # Errors
     /// Fails if a pattern is invalid.
-    pub fn all(targets: &[Target]) -> Result<Arc<[Self]>, String> {
+    pub fn all(targets: &[Target]) -> Result<Arc<[Self]>, GlobError> {
         let paths = targets
             .iter()
             .filter_map(|target| Some((target, Self::path(target)?)));

@@ -70,7 +70,7 @@ fn place([time, file, offset, text, line]: [u64; 5]) -> ReadPosition {
 
 impl FilePositions {
     #[boxed]
-    pub async fn open(log: &wal::Wal, component: &str) -> Result<Self, String> {
+    pub async fn open(log: &wal::Wal, component: &str) -> Result<Self, wal::Error> {
         let names = ["time", "file", "offset", "text", "line"];
         let positions = Positions::open(log, component, names).await?;
         let mut before = HashMap::new();
@@ -93,7 +93,7 @@ impl FilePositions {
 
     /// Returns a tailer's position. Older versions keyed it by path and labels, so that key is
     /// migrated.
-    pub(super) fn of(&self, key: &Key, labels: &Labels) -> Result<Position<5>, String> {
+    pub(super) fn of(&self, key: &Key, labels: &Labels) -> Result<Position<5>, wal::Error> {
         let position = self.positions.of(key.number())?;
         let old = xxh64(format!("{}\0{labels}", key.path).as_bytes(), 0).max(1);
         if position.get().is_none()
@@ -139,7 +139,7 @@ impl FilePositions {
     }
 
     /// Returns when the component first ran, recording `now` on the first run.
-    pub fn first_run(&self, now: u64) -> Result<u64, String> {
+    pub fn first_run(&self, now: u64) -> Result<u64, wal::Error> {
         if let Some([time, ..]) = self.before.get(&FIRST_RUN) {
             return Ok(*time);
         }
@@ -148,7 +148,7 @@ impl FilePositions {
     }
 
     /// Returns the time of the last search and replaces it with `now`.
-    pub(super) fn last_search(&self, now: u64) -> Result<Option<u64>, String> {
+    pub(super) fn last_search(&self, now: u64) -> Result<Option<u64>, wal::Error> {
         let position = self.positions.of(LAST_SEARCH)?;
         let before = position.get().map(|[time, ..]| time);
         position.set([now, 0, 0, 0, 0]);

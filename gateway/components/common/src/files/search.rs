@@ -4,11 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{boxed, discovery::Target};
 use tokio::{
-    task::JoinHandle,
+    task::{JoinError, JoinHandle},
     time::{Instant, sleep_until},
 };
 
-use super::Pattern;
+use super::{GlobError, Pattern};
 
 /// Searching may use one CPU divided by this number.
 const SHARE: u32 = 100;
@@ -33,7 +33,7 @@ impl Search {
         targets: &[Target],
         ignore_older_than: Duration,
         period: Duration,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, GlobError> {
         Ok(Self {
             patterns: Pattern::all(targets)?,
             ignore_older_than,
@@ -48,7 +48,7 @@ impl Search {
     /// # Errors
     /// Fails if the search panics.
     #[boxed]
-    pub async fn find(&mut self) -> Result<Vec<Target>, String> {
+    pub async fn find(&mut self) -> Result<Vec<Target>, JoinError> {
         if self.search.is_none() {
             sleep_until(self.next).await;
         }
@@ -62,6 +62,6 @@ impl Search {
         let took = since.elapsed();
         self.search = None;
         self.next = Instant::now() + self.period.max((took * SHARE).min(PAUSE_MAX));
-        found.map_err(|error| error.to_string())
+        found
     }
 }

@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    graph::{ComponentContext, Health},
+    graph::{ComponentContext, ComponentError, Health},
     net::{dial, listener::has_port, tls::ClientTls},
-    relabel::search,
+    relabel::{PatternError, search},
 };
 use http::Uri;
 use kafka::{
@@ -17,6 +17,29 @@ use kafka::{
 use regex::Regex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+
+/// An invalid argument of a Kafka component. The message reads on from the argument's name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KafkaArgumentError {
+    /// The list of brokers is empty.
+    #[error("must list at least one broker, such as [\"localhost:9092\"]")]
+    NoBrokers,
+    /// A broker has no port.
+    #[error("{0:?} is not host:port, such as \"localhost:9092\"")]
+    Broker(String),
+    /// The SASL mechanism is unknown, or does not use a password.
+    #[error("{0:?} is not supported: use \"PLAIN\", \"SCRAM-SHA-256\" or \"SCRAM-SHA-512\"")]
+    Mechanism(String),
+    /// A topic name is empty.
+    #[error("contains an empty name")]
+    EmptyTopic,
+    /// A topic pattern is not a valid regular expression.
+    #[error("{pattern:?}: {source}")]
+    TopicPattern {
+        pattern: String,
+        source: PatternError,
+    },
+}
 
 /// Timeout for connecting to a broker and for each response. Matches Alloy's clients.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,7 +58,7 @@ const STEADY: Duration = Duration::from_secs(35);
 /// component unhealthy but does not affect the gateway's readiness.
 pub async fn keep_reading<R>(ctx: &ComponentContext, stop: &CancellationToken, read: impl Fn() -> R)
 where
-    R: Future<Output = Result<(), String>>,
+    R: Future<Output = Result<(), ComponentError>>,
 {
     let mut pause = PAUSES.0;
     loop {
@@ -121,14 +144,12 @@ impl Access {
 ///
 /// # Errors
 /// Fails if it is empty or a broker has no port.
-pub fn check_brokers(brokers: &[String]) -> Result<(), String> {
+pub fn check_brokers(brokers: &[String]) -> Result<(), KafkaArgumentError> {
     if brokers.is_empty() {
-        return Err("must list at least one broker, such as [\"localhost:9092\"]".to_owned());
+        return Err(KafkaArgumentError::NoBrokers);
     }
     match brokers.iter().find(|broker| !has_port(broker)) {
-        Some(broker) => Err(format!(
-            "{broker:?} is not host:port, such as \"localhost:9092\""
-        )),
+        Some(broker) => Err(KafkaArgumentError::Broker(broker.clone())),
         None => Ok(()),
     }
 }
@@ -137,17 +158,17 @@ pub fn check_brokers(brokers: &[String]) -> Result<(), String> {
 ///
 /// # Errors
 /// Fails if the mechanism is not supported.
-pub fn with_password(mechanism: &str, user: &str, password: &str) -> Result<Sasl, String> {
+pub fn with_password(
+    mechanism: &str,
+    user: &str,
+    password: &str,
+) -> Result<Sasl, KafkaArgumentError> {
     let (user, password) = (user.to_owned(), password.to_owned());
     let hash = match mechanism {
         "PLAIN" => return Ok(Sasl::Plain { user, password }),
         "SCRAM-SHA-256" => Hash::Sha256,
         "SCRAM-SHA-512" => Hash::Sha512,
-        _ => {
-            return Err(format!(
-                "{mechanism:?} is not supported: use \"PLAIN\", \"SCRAM-SHA-256\" or \"SCRAM-SHA-512\""
-            ));
-        }
+        _ => return Err(KafkaArgumentError::Mechanism(mechanism.to_owned())),
     };
     Ok(Sasl::Scram {
         hash,
@@ -157,15 +178,18 @@ pub fn with_password(mechanism: &str, user: &str, password: &str) -> Result<Sasl
 }
 
 /// Compiles a topic list. Names that start with `^` are regular expressions.
-pub fn wanted(topics: &[String]) -> Result<Wanted, String> {
+pub fn wanted(topics: &[String]) -> Result<Wanted, KafkaArgumentError> {
     let mut names = Vec::new();
     let mut patterns: Vec<Regex> = Vec::new();
     for topic in topics {
         match topic.as_str() {
-            "" => return Err("contains an empty name".to_owned()),
+            "" => return Err(KafkaArgumentError::EmptyTopic),
             pattern if pattern.starts_with('^') => {
                 let compiled = search(pattern);
-                patterns.push(compiled.map_err(|why| format!("{pattern:?}: {why}"))?);
+                patterns.push(compiled.map_err(|source| KafkaArgumentError::TopicPattern {
+                    pattern: pattern.to_owned(),
+                    source,
+                })?);
             }
             name => names.push(name.to_owned()),
         }

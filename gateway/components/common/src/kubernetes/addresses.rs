@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use engine::boxed;
+use engine::{boxed, graph::ComponentError};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use tokio::task::JoinSet;
 
@@ -48,7 +48,7 @@ impl Service {
         &self,
         names: bool,
         found: &mut (dyn FnMut(Result<BTreeSet<String>, String>) + Send),
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let connection = Connection::to(&Access::Pod).await?;
@@ -77,7 +77,7 @@ impl Service {
             ));
             tokio::select! {
                 () = board.changed() => {}
-                _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".to_owned()),
+                _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".into()),
             }
         }
     }

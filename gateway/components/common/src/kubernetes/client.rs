@@ -21,7 +21,7 @@ use kube::{
 };
 use tower::{Layer, Service};
 
-use super::kubeconfig;
+use super::{AccessError, KubeconfigError, kubeconfig};
 use crate::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
 
 /// The service account files in a pod.
@@ -61,7 +61,7 @@ impl Access {
     }
 
     /// Uses a URL with HTTP client settings.
-    pub fn server(text: &str, arguments: &HttpClientArguments) -> Result<Self, String> {
+    pub fn server(text: &str, arguments: &HttpClientArguments) -> Result<Self, AccessError> {
         let (uri, arguments) = arguments.at(text)?;
         let client = HttpClient::new(&arguments)?;
         Ok(Self::Server(uri, client, Box::new(arguments)))
@@ -79,26 +79,24 @@ impl Access {
 
     /// Creates a client. `opened` is notified whenever a watch is established.
     #[boxed]
-    pub async fn connect(&self, opened: Arc<dyn OpenListener>) -> Result<Client, String> {
+    pub async fn connect(&self, opened: Arc<dyn OpenListener>) -> Result<Client, AccessError> {
         let layer = WatchOpenedLayer(opened);
         let server = match self {
             Self::Server(..) => self.clone(),
             Self::File(path) => {
-                let failed = |why| format!("failed to load kubeconfig file {path}: {why}");
+                let failed = |error: KubeconfigError| AccessError::Kubeconfig {
+                    path: path.clone(),
+                    source: Box::new(error),
+                };
                 match kubeconfig::read(Path::new(path)).map_err(failed)? {
                     Some((server, arguments)) => {
-                        Self::server(&server, &arguments).map_err(failed)?
+                        Self::server(&server, &arguments).map_err(|error| failed(error.into()))?
                     }
                     None => return plugged_in(path, &layer).await.map_err(failed),
                 }
             }
             Self::Pod => {
-                let config = Config::incluster().map_err(|error| {
-                    format!(
-                        "Corten is not running in a pod; set api_server or kubeconfig_file: \
-                         {error}"
-                    )
-                })?;
+                let config = Config::incluster().map_err(AccessError::NotInPod)?;
                 let arguments = HttpClientArguments {
                     bearer_token_file: OWN_TOKEN.to_owned(),
                     tls_config: Some(TlsConfig {
@@ -111,7 +109,7 @@ impl Access {
             }
         };
         let Self::Server(server, client, _) = server else {
-            return Err("the API server has no URL".to_owned());
+            return Err(AccessError::NoUrl);
         };
         let transport = layer.layer(Transport { server, client });
         Ok(Client::new(transport, "default"))
@@ -129,27 +127,36 @@ pub fn explain(error: &kube::Error) -> String {
 }
 
 /// Creates a client for a kubeconfig file that uses a credential plugin or impersonation.
-async fn plugged_in(path: &str, layer: &WatchOpenedLayer) -> Result<Client, String> {
-    let file = Kubeconfig::read_from(Path::new(path)).map_err(|error| error.to_string())?;
+async fn plugged_in(path: &str, layer: &WatchOpenedLayer) -> Result<Client, KubeconfigError> {
+    let file = Kubeconfig::read_from(Path::new(path))?;
     let options = KubeConfigOptions::default();
-    let config = Config::from_custom_kubeconfig(file, &options).await;
-    let mut config = config.map_err(|error| error.to_string())?;
+    let mut config = Config::from_custom_kubeconfig(file, &options).await?;
     let agent = header::HeaderValue::from_static(USER_AGENT);
     config.headers.push((header::USER_AGENT, agent));
     engine::net::tls::install_provider();
-    let builder = ClientBuilder::try_from(config).map_err(|error| error.to_string())?;
+    let builder = ClientBuilder::try_from(config)
+        .map_err(|error| KubeconfigError::PluginClient(Box::new(error)))?;
     Ok(builder.with_layer(layer).build())
 }
 
 /// Returns the namespace of Corten's pod.
-pub fn own_namespace() -> Result<String, String> {
-    let failed = |why: String| format!("failed to determine the pod's namespace: {why}");
-    let name = std::fs::read_to_string(OWN_NAMESPACE);
-    let name = name.map_err(|error| failed(format!("{OWN_NAMESPACE}: {error}")))?;
+pub fn own_namespace() -> Result<String, NamespaceError> {
+    let name = std::fs::read_to_string(OWN_NAMESPACE).map_err(NamespaceError::Read)?;
     match name.trim() {
-        "" => Err(failed(format!("{OWN_NAMESPACE} is empty"))),
+        "" => Err(NamespaceError::Empty),
         name => Ok(name.to_owned()),
     }
+}
+
+/// Why the namespace of Corten's own pod is unknown.
+#[derive(Debug, thiserror::Error)]
+pub enum NamespaceError {
+    /// The service account's namespace file cannot be read.
+    #[error("failed to determine the pod's namespace: {path}: {0}", path = OWN_NAMESPACE)]
+    Read(#[source] io::Error),
+    /// The file is empty.
+    #[error("failed to determine the pod's namespace: {} is empty", OWN_NAMESPACE)]
+    Empty,
 }
 
 /// Sends a Kubernetes client's requests through Corten's HTTP client.

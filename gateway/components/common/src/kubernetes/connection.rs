@@ -11,6 +11,7 @@ use kube::Client;
 use prometheus_client::metrics::counter::Counter;
 
 use super::{
+    AccessError,
     client::{Access, OpenListener, Origin},
     feed::Feed,
     watch::{Events, Selector, StatusListener, Watch, WatchStatus, Watched},
@@ -64,7 +65,7 @@ impl Connection {
     /// # Errors
     /// Fails if the API client cannot be created.
     #[boxed]
-    pub async fn to(access: &Access) -> Result<Arc<Self>, String> {
+    pub async fn to(access: &Access) -> Result<Arc<Self>, AccessError> {
         let origin = access.origin();
         let find = |connections: &[Weak<Self>]| {
             let mut known = connections.iter().filter_map(Weak::upgrade);

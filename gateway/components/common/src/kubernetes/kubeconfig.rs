@@ -6,6 +6,7 @@ use std::path::Path;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use syntax::{Object, Secret, Value, stdlib::parse_yaml_texts};
 
+use super::KubeconfigError;
 use crate::blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig};
 
 /// User fields that need more than static credentials: plugins and impersonation.
@@ -16,14 +17,22 @@ const BEYOND: [&str; 5] = ["exec", "auth-provider", "as", "as-uid", "as-groups"]
 ///
 /// # Errors
 /// Fails if the file is unreadable or incomplete.
-pub(super) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-    let file = Block(parse_yaml_texts(&text)?.as_object().unwrap_or_default());
+pub(super) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>, KubeconfigError> {
+    let text = std::fs::read_to_string(path)?;
+    let file = Block(
+        parse_yaml_texts(&text)
+            .map_err(KubeconfigError::Yaml)?
+            .as_object()
+            .unwrap_or_default(),
+    );
     let context = file.text("current-context");
     if context.is_empty() {
-        return Err("current-context is not set".to_owned());
+        return Err(KubeconfigError::NoCurrentContext);
     }
-    let missing = |kind: &str, name: &str| format!("{kind} {name:?} not found");
+    let missing = |kind, name: &str| KubeconfigError::NotFound {
+        kind,
+        name: name.to_owned(),
+    };
     let context = file
         .named("contexts", "context", &context)
         .ok_or_else(|| missing("context", &context))?;
@@ -74,10 +83,12 @@ pub(super) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>,
         ..HttpClientArguments::default()
     };
     let server = cluster.text("server");
-    match server.is_empty() {
-        true => Err("the cluster has no server".to_owned()),
-        false if server.contains("://") => Ok(Some((server, arguments))),
-        false => Ok(Some((format!("https://{server}"), arguments))),
+    if server.is_empty() {
+        Err(KubeconfigError::NoServer)
+    } else if server.contains("://") {
+        Ok(Some((server, arguments)))
+    } else {
+        Ok(Some((format!("https://{server}"), arguments)))
     }
 }
 
@@ -114,7 +125,7 @@ impl Block {
     }
 
     /// Returns either a file path or the decoded `-data` field, which takes precedence.
-    fn pem(&self, name: &str, folder: &Path) -> Result<(String, String), String> {
+    fn pem(&self, name: &str, folder: &Path) -> Result<(String, String), KubeconfigError> {
         let data = self.text(&format!("{name}-data"));
         if data.is_empty() {
             return Ok((self.file(name, folder), String::new()));
@@ -124,7 +135,7 @@ impl Block {
             .decode(data)
             .ok()
             .and_then(|text| String::from_utf8(text).ok());
-        let text = text.ok_or_else(|| format!("{name}-data is not valid base64-encoded text"))?;
+        let text = text.ok_or_else(|| KubeconfigError::InvalidData(name.to_owned()))?;
         Ok((String::new(), text))
     }
 }
@@ -148,7 +159,7 @@ mod tests {
         );
         std::fs::write(&path, text).unwrap();
         let folder = folder.path().display().to_string();
-        let found = read(&path)?;
+        let found = read(&path).map_err(|error| error.to_string())?;
         Ok(found.map(|(server, mut arguments)| {
             let token = &mut arguments.bearer_token_file;
             *token = token.replace(&folder, "FOLDER");

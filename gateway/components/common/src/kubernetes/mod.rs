@@ -3,6 +3,7 @@
 mod addresses;
 mod client;
 mod connection;
+mod error;
 mod feed;
 mod kubeconfig;
 pub mod labels;
@@ -19,8 +20,9 @@ mod store;
 pub mod watch;
 
 pub use addresses::Service;
-pub use client::{Access, explain, own_namespace};
+pub use client::{Access, NamespaceError, explain, own_namespace};
 pub use connection::Connection;
+pub use error::{AccessError, KubeconfigError};
 pub use refusals::{Refusal, RejectionReporter};
 pub use relabeling::Relabeling;
 pub use selector::SelectorBlock;

@@ -63,6 +63,20 @@ impl fmt::Display for Reference {
 /// An object's values by key, or the error from reading it.
 pub type Data = Result<BTreeMap<String, Secret>, String>;
 
+/// Why a key of a Secret or ConfigMap is unavailable.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ReferenceError {
+    /// The object has not been fetched yet.
+    #[error("{0} has not been read yet")]
+    Pending(Reference),
+    /// Fetching the object failed with this message.
+    #[error("{0}")]
+    Unreadable(String),
+    /// The object does not have the key.
+    #[error("{reference} has no key {key:?}")]
+    MissingKey { reference: Reference, key: String },
+}
+
 /// The last result of reading an object. `None` before the first read.
 pub type Known = Option<Arc<Data>>;
 
@@ -103,7 +117,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Fails if the Secret or key is missing.
-    pub fn secret(&self, key: &Key) -> Result<Secret, String> {
+    pub fn secret(&self, key: &Key) -> Result<Secret, ReferenceError> {
         self.text(Kind::Secret, key)
     }
 
@@ -111,7 +125,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Fails if the object or key is missing.
-    pub fn any(&self, key: &AnyKey) -> Result<Option<Secret>, String> {
+    pub fn any(&self, key: &AnyKey) -> Result<Option<Secret>, ReferenceError> {
         match (&key.secret, &key.config_map) {
             (Some(key), _) => self.text(Kind::Secret, key).map(Some),
             (None, Some(key)) => self.text(Kind::ConfigMap, key).map(Some),
@@ -124,7 +138,7 @@ impl<'a> Reader<'a> {
         self.read.into_inner()
     }
 
-    fn text(&self, kind: Kind, key: &Key) -> Result<Secret, String> {
+    fn text(&self, kind: Kind, key: &Key) -> Result<Secret, ReferenceError> {
         let reference = Reference {
             kind,
             namespace: self.namespace.to_owned(),
@@ -134,11 +148,17 @@ impl<'a> Reader<'a> {
         self.read
             .borrow_mut()
             .push((reference.clone(), known.clone()));
-        let data = known.ok_or_else(|| format!("{reference} has not been read yet"))?;
-        let data = data.as_ref().as_ref().map_err(Clone::clone)?;
+        let data = known.ok_or_else(|| ReferenceError::Pending(reference.clone()))?;
+        let data = data
+            .as_ref()
+            .as_ref()
+            .map_err(|message| ReferenceError::Unreadable(message.clone()))?;
         let text = data.get(&key.key);
         text.map(without_end_of_line)
-            .ok_or_else(|| format!("{reference} has no key {:?}", key.key))
+            .ok_or_else(|| ReferenceError::MissingKey {
+                reference,
+                key: key.key.clone(),
+            })
     }
 }
 
@@ -354,13 +374,16 @@ mod tests {
             ("gone", "the secret shop/gone does not exist"),
             ("late", "the secret shop/late has not been read yet"),
         ] {
-            assert_eq!(reader.secret(&key(name, "user")).unwrap_err(), words);
+            assert_eq!(
+                reader.secret(&key(name, "user")).unwrap_err().to_string(),
+                words
+            );
         }
         let any = AnyKey {
             secret: None,
             config_map: Some(key("gone", "ca")),
         };
-        let error = reader.any(&any).unwrap_err();
+        let error = reader.any(&any).unwrap_err().to_string();
         assert_eq!(error, "the config map shop/gone does not exist");
         assert!(reader.any(&AnyKey::default()).unwrap().is_none());
         assert_eq!(reader.into_read().len(), 6);

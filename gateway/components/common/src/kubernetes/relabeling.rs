@@ -1,6 +1,6 @@
 //! Relabeling rules in custom resources.
 
-use engine::relabel::{Action, Rule, Settings};
+use engine::relabel::{Action, Rule, RuleError, Settings};
 use serde::Deserialize;
 use syntax::{FromValue, Value};
 
@@ -22,7 +22,7 @@ impl Relabeling {
     ///
     /// # Errors
     /// Fails if the rule is invalid.
-    pub fn compile(&self) -> Result<Rule, String> {
+    pub fn compile(&self) -> Result<Rule, RuleError> {
         let mut settings = Settings {
             source_labels: self.source_labels.clone(),
             modulus: self.modulus,
@@ -43,9 +43,12 @@ impl Relabeling {
             // Actions are case-insensitive, as in `LabelMap`.
             let word = Value::from(self.action.to_lowercase());
             let action = Action::from_value(&word);
-            settings.action = action.map_err(|error| format!("action {error}"))?;
+            settings.action = action.map_err(|error| RuleError {
+                argument: "action",
+                message: error.to_string(),
+            })?;
         }
-        Rule::new(settings).map_err(|error| error.to_string())
+        Rule::new(settings)
     }
 }
 

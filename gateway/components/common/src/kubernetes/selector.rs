@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
-use kube::core::Selector;
+use kube::core::{ParseExpressionError, Selector};
 
 use crate::ArgumentError;
 
@@ -47,26 +47,28 @@ impl SelectorBlock {
                         "has an unknown operator {other:?}; expected In, NotIn, Exists or \
                          DoesNotExist"
                     );
-                    return Err(("match_expression", why));
+                    return Err(ArgumentError::new("match_expression", why));
                 }
             };
             if wants_values == values.is_empty() {
                 let needs = if wants_values { "needs" } else { "takes no" };
-                return Err((
+                return Err(ArgumentError::new(
                     "match_expression",
                     format!("with {operator} {needs} values"),
                 ));
             }
         }
         let selector = self.selector();
-        selector.map(drop).map_err(|why| ("match_expression", why))
+        selector
+            .map(drop)
+            .map_err(|why| ArgumentError::new("match_expression", why))
     }
 
     /// Converts the block to a selector.
     ///
     /// # Errors
     /// Fails if it is not a valid Kubernetes selector.
-    pub fn selector(&self) -> Result<Selector, String> {
+    pub fn selector(&self) -> Result<Selector, ParseExpressionError> {
         let expressions = self.match_expressions.iter();
         let expressions = expressions.map(|expression| LabelSelectorRequirement {
             key: expression.key.clone(),
@@ -77,6 +79,6 @@ impl SelectorBlock {
             match_labels: Some(self.match_labels.clone()),
             match_expressions: Some(expressions.collect()),
         };
-        Selector::try_from(selector).map_err(|error| error.to_string())
+        Selector::try_from(selector)
     }
 }

@@ -1,6 +1,6 @@
 //! Arguments for connecting to a Kubernetes API server.
 
-use super::client::Access;
+use super::{AccessError, client::Access};
 use crate::{ArgumentError, blocks::http_client::HttpClientArguments};
 
 /// How to connect to the Kubernetes API server. Without `api_server` and `kubeconfig_file`, the
@@ -23,14 +23,13 @@ impl ServerArguments {
     ///
     /// # Errors
     /// Fails if the URL is invalid.
-    pub fn new(api_server: String, client: HttpClientArguments) -> Result<Self, String> {
+    pub fn new(api_server: String, client: HttpClientArguments) -> Result<Self, ArgumentError> {
         let arguments = Self {
             api_server,
             kubeconfig_file: String::new(),
             client,
         };
-        let checked = arguments.check();
-        checked.map_err(|(argument, why)| format!("{argument} {why}"))?;
+        arguments.check()?;
         Ok(arguments)
     }
 
@@ -39,7 +38,7 @@ impl ServerArguments {
             "" => Ok(()),
             text => match self.client.at(text) {
                 Ok(_) => Ok(()),
-                Err(why) => Err(("api_server", why)),
+                Err(why) => Err(ArgumentError::new("api_server", why)),
             },
         }
     }
@@ -60,12 +59,12 @@ impl ServerArguments {
     ///
     /// # Errors
     /// Fails if a file named by the HTTP client arguments cannot be read.
-    pub fn access(&self) -> Result<Access, String> {
+    pub fn access(&self) -> Result<Access, AccessError> {
         match (self.kubeconfig_file.as_str(), self.api_server.as_str()) {
             ("", "") => Ok(Access::Pod),
             ("", server) => {
                 let access = Access::server(server, &self.client);
-                access.map_err(|why| format!("api_server: {why}"))
+                access.map_err(|error| AccessError::ApiServer(Box::new(error)))
             }
             (file, _) => Ok(Access::File(file.to_owned())),
         }

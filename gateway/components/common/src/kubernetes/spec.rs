@@ -3,16 +3,28 @@
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 
+/// An invalid `spec` of a custom resource.
+#[derive(Debug, thiserror::Error)]
+#[error("spec{path}: {source}")]
+pub struct SpecError {
+    /// The path to the invalid field, such as `.endpoints[0].port`.
+    path: String,
+    source: serde_json::Error,
+}
+
 /// Deserializes a `spec`.
 ///
 /// # Errors
 /// Fails with the path of the first invalid field.
-pub fn read<S: DeserializeOwned>(spec: &Json) -> Result<S, String> {
-    S::deserialize(spec).map_err(|error| {
-        let error = error.to_string();
+pub fn read<S: DeserializeOwned>(spec: &Json) -> Result<S, SpecError> {
+    S::deserialize(spec).map_err(|source| {
+        let error = source.to_string();
         let is_same =
             |spec: Json| S::deserialize(&spec).is_err_and(|other| other.to_string() == error);
-        format!("spec{}: {error}", path(spec, &is_same))
+        SpecError {
+            path: path(spec, &is_same),
+            source,
+        }
     })
 }
 
@@ -75,7 +87,7 @@ mod tests {
             ),
             (json!(1), "spec: invalid type"),
         ] {
-            let error = read::<Spec>(&spec).unwrap_err();
+            let error = read::<Spec>(&spec).unwrap_err().to_string();
             assert!(error.starts_with(expected), "{error}");
         }
     }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use engine::graph::ComponentError;
+
 use crate::{ArgumentError, blocks::http_client::HttpClientArguments, kubernetes::SelectorBlock};
 
 /// The ruler to sync to, and the resources to sync.
@@ -63,12 +65,12 @@ pub(super) struct MatcherBlock {
 impl MatcherBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         if !matches!(self.match_type.as_str(), "=" | "!=" | "=~" | "!~") {
-            return Err(("match_type", "must be =, !=, =~ or !~".to_owned()));
+            return Err(ArgumentError::new("match_type", "must be =, !=, =~ or !~"));
         }
         if self.value.is_empty() == self.value_from_label.is_empty() {
-            Err((
+            Err(ArgumentError::new(
                 "value",
-                "or value_from_label must be set, but not both".to_owned(),
+                "or value_from_label must be set, but not both",
             ))
         } else {
             Ok(())
@@ -79,7 +81,9 @@ impl MatcherBlock {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         let place = self.client.at(&self.address);
-        place.map(drop).map_err(|why| ("address", why))
+        place
+            .map(drop)
+            .map_err(|why| ArgumentError::new("address", why))
     }
 
     /// Returns the URL of the ruler's rule groups, at `path` or the legacy path, and the HTTP
@@ -87,7 +91,7 @@ impl Arguments {
     ///
     /// # Errors
     /// Fails if the address is invalid.
-    pub(super) fn at(&self, path: &str) -> Result<(String, HttpClientArguments), String> {
+    pub(super) fn at(&self, path: &str) -> Result<(String, HttpClientArguments), ComponentError> {
         let (url, client) = self.client.at(&self.address)?;
         let path = if self.use_legacy_routes {
             "/api/v1/rules"
@@ -105,10 +109,13 @@ pub fn check(
     names: [(&'static str, &String); 2],
 ) -> Result<(), ArgumentError> {
     if sync_interval.is_zero() {
-        return Err(("sync_interval", "must be greater than 0".to_owned()));
+        return Err(ArgumentError::new(
+            "sync_interval",
+            "must be greater than 0",
+        ));
     }
     match names.into_iter().find(|(_, value)| value.is_empty()) {
-        Some((argument, _)) => Err((argument, "must not be empty".to_owned())),
+        Some((argument, _)) => Err(ArgumentError::new(argument, "must not be empty")),
         None => Ok(()),
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::boxed;
+use engine::{boxed, graph::ComponentError};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -40,7 +40,7 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the request fails or the response is invalid.
-    pub(super) async fn list(&self) -> Result<Groups, String> {
+    pub(super) async fn list(&self) -> Result<Groups, ComponentError> {
         let response = self.send(Method::GET, &[], Bytes::new()).await?;
         let text = String::from_utf8_lossy(response.body());
         // Some rulers return 404 instead of an empty list.
@@ -49,14 +49,14 @@ impl Client {
         }
         let response = self.check("failed to list rules", response)?;
         let text = String::from_utf8_lossy(response.body());
-        read(&text).map_err(|why| format!("invalid response from {}: {why}", self.url))
+        Ok(read(&text).map_err(|why| format!("invalid response from {}: {why}", self.url))?)
     }
 
     /// Creates or replaces a rule group.
     ///
     /// # Errors
     /// Fails if the request fails.
-    pub(super) async fn set(&self, namespace: &str, group: &Group) -> Result<(), String> {
+    pub(super) async fn set(&self, namespace: &str, group: &Group) -> Result<(), ComponentError> {
         // JSON is valid YAML.
         let body = serde_json::to_vec(group).map_err(|error| error.to_string())?;
         let what = format!("failed to write rule group {namespace} {:?}", group.name);
@@ -68,23 +68,28 @@ impl Client {
     /// # Errors
     /// Fails with `what` followed by the server's message.
     #[boxed]
-    pub async fn write(&self, what: &str, path: &[&str], body: Bytes) -> Result<(), String> {
+    pub async fn write(
+        &self,
+        what: &str,
+        path: &[&str],
+        body: Bytes,
+    ) -> Result<(), ComponentError> {
         let response = self.send(Method::POST, path, body).await?;
-        self.check(what, response).map(drop)
+        Ok(self.check(what, response).map(drop)?)
     }
 
     /// Deletes a rule group.
     ///
     /// # Errors
     /// Fails if the request fails. A missing group is not an error.
-    pub(super) async fn remove(&self, namespace: &str, group: &str) -> Result<(), String> {
+    pub(super) async fn remove(&self, namespace: &str, group: &str) -> Result<(), ComponentError> {
         let path = [namespace, group];
         let response = self.send(Method::DELETE, &path, Bytes::new()).await?;
         if response.status() == StatusCode::NOT_FOUND {
             return Ok(());
         }
         let what = format!("failed to delete rule group {namespace} {group:?}");
-        self.check(&what, response).map(drop)
+        Ok(self.check(&what, response).map(drop)?)
     }
 
     async fn send(
@@ -92,7 +97,7 @@ impl Client {
         method: Method,
         path: &[&str],
         body: Bytes,
-    ) -> Result<Response<Bytes>, String> {
+    ) -> Result<Response<Bytes>, ComponentError> {
         let mut url = self.url.clone();
         for segment in path {
             url.push('/');
@@ -112,7 +117,7 @@ impl Client {
         let response = self
             .client
             .send_whole(request, REQUEST_TIMEOUT, RESPONSE_BYTES_MAX);
-        response.await
+        Ok(response.await?)
     }
 
     fn check(&self, what: &str, response: Response<Bytes>) -> Result<Response<Bytes>, String> {

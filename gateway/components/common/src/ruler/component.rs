@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use engine::graph::{self, ComponentContext, Health};
+use engine::graph::{self, ComponentContext, ComponentError, Health};
 use http::HeaderValue;
 use k8s_openapi::api::core::v1::Namespace;
 use prometheus_client::metrics::counter::Counter;
@@ -90,10 +90,7 @@ impl<D: Database> graph::Component for Ruler<D> {
     type Arguments = D::Arguments;
     type Exports = Exports;
 
-    fn build(
-        arguments: D::Arguments,
-        ctx: ComponentContext,
-    ) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: D::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let common = D::common(&arguments);
         let (url, client) = common.at(&D::path(&arguments))?;
         let tenant = Some(&common.tenant_id).filter(|tenant| !tenant.is_empty());
@@ -128,17 +125,17 @@ impl<D: Database> graph::Component for Ruler<D> {
         show(&last.unwrap_or_else(PoisonError::into_inner))
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let access = Access::usual();
         // Two writers would revert each other's changes.
         let elsewhere = "another cluster node is syncing the rules";
-        Ok(Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await?)
+        Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
     }
 }
 
 impl<D: Database> Ruler<D> {
     /// Syncs on every change until a watch fails.
-    async fn follow(&self, access: &Access) -> Result<(), String> {
+    async fn follow(&self, access: &Access) -> Result<(), ComponentError> {
         let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let connection = Connection::to(access).await?;
@@ -173,7 +170,7 @@ impl<D: Database> Ruler<D> {
                     }
                     continue;
                 }
-                _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".to_owned()),
+                _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".into()),
             };
             let desired = DesiredState::new(
                 &resources,
@@ -198,7 +195,7 @@ impl<D: Database> Ruler<D> {
                         D::naming(&self.arguments).prefix
                     )
                 }),
-                Err(why) => Some(why.clone()),
+                Err(error) => Some(error.to_string()),
             };
             let problem = problem.or_else(|| board.problem());
             self.report(desired, problem);
@@ -223,7 +220,7 @@ impl<D: Database> Ruler<D> {
 
     /// Applies the desired state, continuing past failed changes. Returns whether another writer
     /// keeps deleting this component's groups.
-    async fn sync(&self, desired: &DesiredState) -> Result<bool, String> {
+    async fn sync(&self, desired: &DesiredState) -> Result<bool, ComponentError> {
         let known = self.client.list().await?;
         let naming = D::naming(&self.arguments);
         let mut written = self.written.lock().await;

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::graph::ComponentError;
 use k8s_openapi::api::core::v1::Namespace;
 
 use super::{
@@ -168,8 +169,8 @@ impl DesiredState {
             let name = naming.of(resource);
             match groups(resource, arguments, language) {
                 Ok(groups) => drop(desired.groups.insert(name, groups)),
-                Err(why) => {
-                    desired.problems.insert(place.clone(), why);
+                Err(error) => {
+                    desired.problems.insert(place.clone(), error.to_string());
                     desired.kept.insert(name);
                 }
             }
@@ -213,7 +214,7 @@ fn groups(
     resource: &PrometheusRule,
     arguments: &Arguments,
     language: Language,
-) -> Result<Vec<Group>, String> {
+) -> Result<Vec<Group>, ComponentError> {
     let mut groups = resource.groups()?;
     let annotations = resource.metadata.annotations.as_ref();
     let tenants = annotations.and_then(|all| all.get(SOURCE_TENANTS));

@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
+use engine::graph::ComponentError;
 use k8s_openapi::{NamespaceResourceScope, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::Resource;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -98,7 +99,7 @@ impl PrometheusRule {
     ///
     /// # Errors
     /// Fails on the first group that a ruler would reject.
-    pub(super) fn groups(&self) -> Result<Vec<Group>, String> {
+    pub(super) fn groups(&self) -> Result<Vec<Group>, ComponentError> {
         #[derive(Deserialize)]
         struct Spec {
             #[serde(default)]
@@ -106,7 +107,7 @@ impl PrometheusRule {
         }
         let spec = crate::kubernetes::spec::read::<Spec>(&self.spec)?;
         for (at, group) in spec.groups.iter().enumerate() {
-            let wrong = |why: String| Err(format!("groups[{at}] {why}"));
+            let wrong = |why: String| Err(format!("groups[{at}] {why}").into());
             if group.name.is_empty() {
                 return wrong("has no name".to_owned());
             }
@@ -209,6 +210,7 @@ mod tests {
         serde_json::from_value::<PrometheusRule>(resource)
             .unwrap()
             .groups()
+            .map_err(|error| error.to_string())
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::{
 
 use engine::{
     cluster::{LoadMeter, PeerRequest, RingKey, Workload},
-    graph::{ComponentContext, Health},
+    graph::{ComponentContext, ComponentError, Health},
 };
 use tokio::{
     sync::watch,
@@ -59,7 +59,7 @@ pub trait Scraper: Send + Sync + 'static {
         target: &Resolved,
         memory: &mut Self::Memory,
         time: i64,
-    ) -> impl Future<Output = Result<(), String>> + Send;
+    ) -> impl Future<Output = Result<(), ComponentError>> + Send;
 
     /// Forwards the scrape result and returns its size in bytes.
     fn forward(
@@ -430,7 +430,10 @@ impl<W: Scraper> ScrapeLoop<W> {
                 _ => {}
             }
             was_up = result.is_ok();
-            let (took, error) = (started.elapsed(), result.err());
+            let (took, error) = (
+                started.elapsed(),
+                result.err().map(|error| error.to_string()),
+            );
             self.statuses
                 .note(self.hash, LastScrape { at, took, error });
             if interval >= SLICE * SLICES_MIN {

@@ -6,10 +6,29 @@ use std::{
     time::Duration,
 };
 
-use engine::{cluster::RingKey, discovery::Target, telemetry::IN_PROCESS_ADDRESS};
-use http::Uri;
+use engine::{
+    cluster::RingKey, discovery::Target, graph::ComponentError, telemetry::IN_PROCESS_ADDRESS,
+};
+use http::{Uri, uri::InvalidUri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use xxhash_rust::xxh64::xxh64;
+
+/// Why a target has no URL to scrape.
+#[derive(Debug, thiserror::Error)]
+pub enum TargetError {
+    /// The address label is missing or empty.
+    #[error("target has no __address__: {0:?}")]
+    NoAddress(Target),
+    /// The address is a URL or has a path.
+    #[error("{0}: __address__ must be host:port, without scheme and path")]
+    AddressHasPath(String),
+    /// The scheme, address and path do not form a URL.
+    #[error("{address}: invalid URL")]
+    InvalidUrl { address: String, source: InvalidUri },
+    /// The URL of this address is not an HTTP or HTTPS URL with a host.
+    #[error("{0}: invalid URL: the scheme must be http or https")]
+    Scheme(String),
+}
 
 /// Characters to percent-encode in a query string.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC
@@ -66,7 +85,7 @@ impl Resolved {
 
 /// Splits results into deduplicated targets and errors.
 pub fn sort(
-    resolved: impl Iterator<Item = Result<Resolved, String>>,
+    resolved: impl Iterator<Item = Result<Resolved, ComponentError>>,
 ) -> (Vec<Resolved>, Vec<String>) {
     let (mut targets, mut faults) = (Vec::new(), Vec::new());
     let mut seen = HashSet::new();
@@ -74,7 +93,7 @@ pub fn sort(
         match target {
             Ok(target) if seen.insert(target.hash()) => targets.push(target),
             Ok(_) => {}
-            Err(fault) => faults.push(fault),
+            Err(fault) => faults.push(fault.to_string()),
         }
     }
     (targets, faults)
@@ -89,13 +108,11 @@ pub fn given<'t>(target: &'t Target, name: &str) -> Option<&'t str> {
 ///
 /// # Errors
 /// Fails if it is missing or contains a scheme or path.
-pub fn address(target: &Target) -> Result<&str, String> {
-    let address = given(target, "__address__")
-        .ok_or_else(|| format!("target has no __address__: {target:?}"))?;
+pub fn address(target: &Target) -> Result<&str, TargetError> {
+    let address =
+        given(target, "__address__").ok_or_else(|| TargetError::NoAddress(target.clone()))?;
     if address.contains('/') {
-        Err(format!(
-            "{address}: __address__ must be host:port, without scheme and path"
-        ))
+        Err(TargetError::AddressHasPath(address.to_owned()))
     } else {
         Ok(address)
     }
@@ -105,17 +122,18 @@ pub fn address(target: &Target) -> Result<&str, String> {
 ///
 /// # Errors
 /// Fails unless the result is a valid HTTP or HTTPS URL.
-pub fn url(scheme: &str, address: &str, path: &str) -> Result<Uri, String> {
+pub fn url(scheme: &str, address: &str, path: &str) -> Result<Uri, TargetError> {
     let slash = if path.starts_with('/') { "" } else { "/" };
     let url = format!("{scheme}://{address}{slash}{path}");
-    let url: Uri = url.parse().map_err(|_| format!("{address}: invalid URL"))?;
+    let url: Uri = url.parse().map_err(|source| TargetError::InvalidUrl {
+        address: address.to_owned(),
+        source,
+    })?;
     let is_web = matches!(url.scheme_str(), Some("http" | "https"));
     if is_web && url.host().is_some_and(|host| !host.is_empty()) {
         Ok(url)
     } else {
-        Err(format!(
-            "{address}: invalid URL: the scheme must be http or https"
-        ))
+        Err(TargetError::Scheme(address.to_owned()))
     }
 }
 

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     cluster::{Claim, ClusterNode, Owners, PeerRequest, RingKey, Workload},
-    graph::{ComponentContext, Health},
+    graph::{ComponentContext, ComponentError, Health},
 };
 pub use handoff::{Handoff, HandoffInbox, Handoffs, parcel};
 pub use router::{ShardFormat, ShardRouter};
@@ -163,9 +163,9 @@ impl Shard {
         elsewhere: &str,
         stop: &CancellationToken,
         work: impl Fn() -> W,
-    ) -> Result<(), String>
+    ) -> Result<(), ComponentError>
     where
-        W: Future<Output = Result<(), String>>,
+        W: Future<Output = Result<(), ComponentError>>,
     {
         let mut share = Self::new(ctx, Some(&Clustering { enabled: true }));
         let key = RingKey::of(ctx.id().as_bytes());

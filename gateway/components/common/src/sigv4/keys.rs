@@ -134,7 +134,7 @@ impl CredentialFetcher {
                 proxy_from_environment,
                 ..HttpClientArguments::default()
             };
-            arguments.plain_client()
+            arguments.plain_client().map_err(|error| error.to_string())
         };
         Self {
             roles: endpoint(("STS", host), region, variable),

@@ -9,7 +9,10 @@ fn run(template: &str) -> Result<String, String> {
         ("empty", ""),
     ];
     let data = data.map(|(name, value)| (name, value.into()));
-    Template::new(template)?.run(&data)
+    Template::new(template)
+        .map_err(|error| error.to_string())?
+        .run(&data)
+        .map_err(|error| error.to_string())
 }
 
 #[test]
@@ -114,7 +117,7 @@ fn rejects_invalid_templates() {
         ("{{ genCA \"x\" 1 }}", "is not supported"),
         ("{{ }}", "empty"),
     ] {
-        let error = Template::new(template).unwrap_err();
+        let error = Template::new(template).unwrap_err().to_string();
         assert!(error.contains(words), "{template}: {error}");
     }
     assert!(run("{{ lt \"a\" 1 }}").is_err());

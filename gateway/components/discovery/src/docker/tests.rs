@@ -133,10 +133,10 @@ fn containers_without_ports_or_own_network_get_an_address() {
 #[test]
 fn host_needs_a_supported_scheme() {
     let unix = Host::Unix("/var/run/docker.sock".to_owned());
-    assert_eq!(Host::parse("unix:///var/run/docker.sock"), Ok(unix));
+    assert_eq!(Host::parse("unix:///var/run/docker.sock").unwrap(), unix);
     assert_eq!(
-        Host::parse("tcp://h:2375/"),
-        Ok(Host::Tcp("h:2375".to_owned()))
+        Host::parse("tcp://h:2375/").unwrap(),
+        Host::Tcp("h:2375".to_owned())
     );
     assert!(matches!(Host::parse("https://h"), Ok(Host::Http(_))));
     for (text, expected) in [
@@ -152,7 +152,7 @@ fn host_needs_a_supported_scheme() {
         ("tcp://", "is not a valid URL"),
         ("http://u:p@h", "basic_auth"),
     ] {
-        let error = Host::parse(text).unwrap_err();
+        let error = Host::parse(text).unwrap_err().to_string();
         assert!(error.contains(expected), "{text}: {error}");
     }
 }

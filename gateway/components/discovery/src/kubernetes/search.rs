@@ -7,7 +7,7 @@ use common::kubernetes::{
     pod::Pod,
     watch::{Cacheable, Events, Objects, Selector, WatchStatus, WatchedObjects, Watches},
 };
-use engine::boxed;
+use engine::{boxed, graph::ComponentError};
 use k8s_openapi::api::{
     core::v1::{Endpoints, Namespace, Node, Service},
     discovery::v1::EndpointSlice,
@@ -84,7 +84,7 @@ impl Search {
     ///
     /// # Errors
     /// Fails if the API server settings are invalid.
-    pub fn new(arguments: Arguments) -> Result<Self, String> {
+    pub fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         Ok(Self {
             access: arguments.server.access()?,
             arguments,
@@ -97,7 +97,7 @@ impl Search {
         let mut tasks = JoinSet::new();
         let cluster = match self.watch(&board, &mut tasks, meters.events).await {
             Ok(cluster) => cluster,
-            Err(why) => return why,
+            Err(error) => return error.to_string(),
         };
         tokio::select! {
             never = self.publish(&cluster, &board, taker) => match never {},
@@ -115,13 +115,13 @@ impl Search {
         board: &Arc<WatchStatus>,
         tasks: &mut JoinSet<()>,
         events: &EventCounters<'_>,
-    ) -> Result<Cluster, String> {
+    ) -> Result<Cluster, ComponentError> {
         let arguments = &self.arguments;
         let mut namespaces = arguments.namespaces.names.clone();
         if arguments.namespaces.own_namespace {
             match own_namespace() {
                 Ok(own) => namespaces.push(own),
-                Err(why) if namespaces.is_empty() => return Err(why),
+                Err(why) if namespaces.is_empty() => return Err(why.into()),
                 Err(why) => tracing::warn!("{why}"),
             }
         }

@@ -18,7 +18,7 @@ use common::{
     ArgumentError,
     watch::{Detector, Watch},
 };
-use engine::graph::{self, ComponentContext, Health};
+use engine::graph::{self, ComponentContext, ComponentError, Health};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{family::Family, gauge::Gauge},
@@ -53,7 +53,10 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.poll_frequency.is_zero() {
-            return Err(("poll_frequency", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "poll_frequency",
+                "must be greater than 0",
+            ));
         }
         Ok(())
     }
@@ -85,7 +88,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let content = Mutex::new(read(Path::new(&arguments.filename))?);
         let family: Family<Labels, Gauge> = ctx.services().metrics().family(
             "local_file_timestamp_last_accessed_unix_seconds",
@@ -120,7 +123,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let Arguments {
             detector,
             poll_frequency,

@@ -14,7 +14,7 @@ use std::{
 use common::{ArgumentError, files::Pattern};
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -37,10 +37,12 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.sync_period.is_zero() {
-            return Err(("sync_period", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new("sync_period", "must be greater than 0"));
         }
         let patterns = Pattern::all(&self.path_targets);
-        patterns.map(drop).map_err(|error| ("path_targets", error))
+        patterns
+            .map(drop)
+            .map_err(|error| ArgumentError::new("path_targets", error))
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
@@ -74,7 +76,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let patterns = Pattern::all(&arguments.path_targets)?;
         let targets = Pattern::find(&patterns, arguments.ignore_older_than);
         Ok(Self {
@@ -92,7 +94,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let mut interval = tokio::time::interval(self.arguments.sync_period);
         loop {
             tokio::select! {

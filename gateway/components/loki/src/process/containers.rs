@@ -134,7 +134,10 @@ pub(super) struct Cri {
 impl CriStage {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.max_partial_lines {
-            0 => Err(("max_partial_lines", "must be greater than 0".to_owned())),
+            0 => Err(ArgumentError::new(
+                "max_partial_lines",
+                "must be greater than 0",
+            )),
             _ => Ok(()),
         }
     }

@@ -56,20 +56,20 @@ impl DropStage {
         let has_text = !self.source.is_empty() || !self.expression.is_empty();
         if !has_text && self.older_than.is_zero() && self.longer_than.is_none() {
             let reason = "or expression, older_than or longer_than must be set";
-            return Err(("source", reason.to_owned()));
+            return Err(ArgumentError::new("source", reason));
         }
         if !self.value.is_empty() && !self.expression.is_empty() {
-            return Err((
+            return Err(ArgumentError::new(
                 "value",
-                "and expression are mutually exclusive; set only one".to_owned(),
+                "and expression are mutually exclusive; set only one",
             ));
         }
         if !self.value.is_empty() && self.source.is_empty() {
-            return Err(("value", "requires source".to_owned()));
+            return Err(ArgumentError::new("value", "requires source"));
         }
         self.regex()
             .map(drop)
-            .map_err(|error| ("expression", error))
+            .map_err(|error| ArgumentError::new("expression", error))
     }
 
     fn regex(&self) -> Result<Option<Regex>, String> {
@@ -170,7 +170,7 @@ impl SamplingStage {
         if (0.0..=1.0).contains(&self.rate) {
             Ok(())
         } else {
-            Err(("rate", "must be between 0 and 1".to_owned()))
+            Err(ArgumentError::new("rate", "must be between 0 and 1"))
         }
     }
 

@@ -47,7 +47,7 @@ pub struct SplitJsonStage {
 impl SplitJsonStage {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.source.as_deref() {
-            Some("") => Err(("source", "must not be empty".to_owned())),
+            Some("") => Err(ArgumentError::new("source", "must not be empty")),
             _ => Ok(()),
         }
     }

@@ -119,14 +119,19 @@ impl GeoIpStage {
     fn check(&self) -> Result<(), ArgumentError> {
         for (argument, value) in [("db", &self.db), ("source", &self.source)] {
             if value.is_empty() {
-                return Err((argument, "must not be empty".to_owned()));
+                return Err(ArgumentError::new(argument, "must not be empty"));
             }
         }
         if self.db_type.is_none() && self.custom_lookups.is_empty() {
-            return Err(("db_type", "or custom_lookups must be set".to_owned()));
+            return Err(ArgumentError::new(
+                "db_type",
+                "or custom_lookups must be set",
+            ));
         }
         let custom = Path::named(&self.custom_lookups);
-        custom.map(drop).map_err(|error| ("custom_lookups", error))
+        custom
+            .map(drop)
+            .map_err(|error| ArgumentError::new("custom_lookups", error))
     }
 
     /// Loads the database.

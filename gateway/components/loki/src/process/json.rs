@@ -42,14 +42,14 @@ pub(super) struct Stage {
 impl JsonStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.expressions.is_empty() && self.regex.is_empty() {
-            return Err(("expressions", "or regex must be set".to_owned()));
+            return Err(ArgumentError::new("expressions", "or regex must be set"));
         }
         if self.source.as_deref() == Some("") {
-            return Err(("source", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("source", "must not be empty"));
         }
         self.build()
             .map(drop)
-            .map_err(|error| ("expressions", error))
+            .map_err(|error| ArgumentError::new("expressions", error))
     }
 
     fn warnings(&self) -> Option<(&'static str, String)> {

@@ -77,7 +77,7 @@ pub(super) fn check_names<'n>(
     mut names: impl Iterator<Item = &'n String>,
 ) -> Result<(), ArgumentError> {
     if names.any(String::is_empty) {
-        Err(("values", "contains an empty label name".to_owned()))
+        Err(ArgumentError::new("values", "contains an empty label name"))
     } else {
         Ok(())
     }
@@ -85,7 +85,7 @@ pub(super) fn check_names<'n>(
 
 fn check_some(is_empty: bool) -> Result<(), ArgumentError> {
     if is_empty {
-        Err(("values", "must not be empty".to_owned()))
+        Err(ArgumentError::new("values", "must not be empty"))
     } else {
         Ok(())
     }
@@ -175,10 +175,13 @@ impl TenantStage {
         let given = [&self.label, &self.source, &self.value];
         match given.iter().filter(|text| !text.is_empty()).count() {
             1 => Ok(()),
-            0 => Err(("value", "or label or source must be set".to_owned())),
-            _ => Err((
+            0 => Err(ArgumentError::new(
                 "value",
-                "and label and source are mutually exclusive; set only one".to_owned(),
+                "or label or source must be set",
+            )),
+            _ => Err(ArgumentError::new(
+                "value",
+                "and label and source are mutually exclusive; set only one",
             )),
         }
     }

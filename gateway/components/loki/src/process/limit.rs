@@ -49,13 +49,16 @@ pub struct LimitStage {
 impl LimitStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.rate <= 0.0 || !self.rate.is_finite() {
-            return Err(("rate", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new("rate", "must be greater than 0"));
         }
         if self.burst == 0 {
-            return Err(("burst", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new("burst", "must be greater than 0"));
         }
         if !self.by_label_name.is_empty() && !self.drop {
-            return Err(("drop", "must be true when by_label_name is set".to_owned()));
+            return Err(ArgumentError::new(
+                "drop",
+                "must be true when by_label_name is set",
+            ));
         }
         Ok(())
     }

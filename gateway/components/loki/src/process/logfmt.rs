@@ -36,9 +36,11 @@ pub(super) struct Stage {
 impl LogfmtStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.mapping.is_empty() && self.regex.is_empty() {
-            return Err(("mapping", "or regex must be set".to_owned()));
+            return Err(ArgumentError::new("mapping", "or regex must be set"));
         }
-        self.build().map(drop).map_err(|error| ("regex", error))
+        self.build()
+            .map(drop)
+            .map_err(|error| ArgumentError::new("regex", error))
     }
 
     /// # Errors

@@ -1,7 +1,7 @@
 //! `stage.match`: applies stages to entries that match a LogQL selector.
 
 use common::ArgumentError;
-use engine::{batch::Labels, relabel::Pattern};
+use engine::{batch::Labels, graph::ComponentError, relabel::Pattern};
 use regex::Regex;
 
 use super::{
@@ -54,24 +54,26 @@ impl MatchStage {
     fn check(&self) -> Result<(), ArgumentError> {
         match (self.action, self.stages.is_empty()) {
             (Action::Keep, true) => {
-                return Err((
+                return Err(ArgumentError::new(
                     "action",
-                    "is \"keep\", which requires at least one stage".to_owned(),
+                    "is \"keep\", which requires at least one stage",
                 ));
             }
             (Action::Drop, false) => {
                 let reason = "is \"drop\", which does not allow nested stages";
-                return Err(("action", reason.to_owned()));
+                return Err(ArgumentError::new("action", reason));
             }
             _ => {}
         }
         let selector = Selector::new(&self.selector);
-        selector.map(drop).map_err(|error| ("selector", error))
+        selector
+            .map(drop)
+            .map_err(|error| ArgumentError::new("selector", error))
     }
 
     /// # Errors
     /// Fails if the selector or a nested stage is invalid.
-    pub(super) fn build(&self, builder: &mut StageBuilder) -> Result<Match, String> {
+    pub(super) fn build(&self, builder: &mut StageBuilder) -> Result<Match, ComponentError> {
         let reason = match self.drop_counter_reason.as_str() {
             "" => "match_stage",
             reason => reason,

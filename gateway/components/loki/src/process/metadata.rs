@@ -43,7 +43,9 @@ pub(super) struct Stage {
 impl StructuredMetadataStage {
     fn check(&self) -> Result<(), ArgumentError> {
         check_names(self.values.keys())?;
-        self.build().map(drop).map_err(|error| ("regex", error))
+        self.build()
+            .map(drop)
+            .map_err(|error| ArgumentError::new("regex", error))
     }
 
     /// # Errors
@@ -133,7 +135,7 @@ impl LineStage for Stage {
 impl StructuredMetadataDropStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.values.is_empty() {
-            Err(("values", "must not be empty".to_owned()))
+            Err(ArgumentError::new("values", "must not be empty"))
         } else {
             Ok(())
         }

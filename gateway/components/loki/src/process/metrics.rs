@@ -171,13 +171,16 @@ pub(super) struct HistogramMetric {
 
 fn check_common(name: &str, prefix: &str, idle: Duration) -> Result<(), ArgumentError> {
     if idle < Duration::from_secs(1) {
-        return Err(("max_idle_duration", "must be at least 1s".to_owned()));
+        return Err(ArgumentError::new(
+            "max_idle_duration",
+            "must be at least 1s",
+        ));
     }
     let whole = format!("{}{name}", or(prefix, PREFIX));
     if is_name(&whole.replace(':', "_")) && !name.is_empty() {
         Ok(())
     } else {
-        Err((
+        Err(ArgumentError::new(
             "name",
             format!("results in {whole:?}, which is not a valid metric name"),
         ))
@@ -192,14 +195,14 @@ impl CounterMetric {
     fn check(&self) -> Result<(), ArgumentError> {
         check_common(&self.name, &self.prefix, self.max_idle_duration)?;
         if self.match_all && !self.value.is_empty() {
-            return Err((
+            return Err(ArgumentError::new(
                 "value",
-                "and match_all are mutually exclusive; set only one".to_owned(),
+                "and match_all are mutually exclusive; set only one",
             ));
         }
         if self.count_entry_bytes && (!self.match_all || self.action != CounterAction::Add) {
             let reason = "requires match_all = true and action = \"add\"";
-            return Err(("count_entry_bytes", reason.to_owned()));
+            return Err(ArgumentError::new("count_entry_bytes", reason));
         }
         Ok(())
     }
@@ -217,7 +220,7 @@ impl HistogramMetric {
         if self.buckets.is_sorted_by(|one, two| one < two) {
             Ok(())
         } else {
-            Err(("buckets", "must be in increasing order".to_owned()))
+            Err(ArgumentError::new("buckets", "must be in increasing order"))
         }
     }
 }

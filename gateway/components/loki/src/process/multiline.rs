@@ -39,13 +39,18 @@ pub(super) struct Multiline {
 impl MultilineStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.firstline.is_empty() {
-            return Err(("firstline", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("firstline", "must not be empty"));
         }
         if self.max_wait_time.is_zero() {
-            return Err(("max_wait_time", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "max_wait_time",
+                "must be greater than 0",
+            ));
         }
         let compiled = pattern("firstline", &self.firstline);
-        compiled.map(drop).map_err(|error| ("firstline", error))
+        compiled
+            .map(drop)
+            .map_err(|error| ArgumentError::new("firstline", error))
     }
 
     /// # Errors

@@ -34,9 +34,11 @@ enum Part {
 impl PatternStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.source.as_deref() == Some("") {
-            return Err(("source", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("source", "must not be empty"));
         }
-        self.build().map(drop).map_err(|error| ("pattern", error))
+        self.build()
+            .map(drop)
+            .map_err(|error| ArgumentError::new("pattern", error))
     }
 
     /// # Errors

@@ -34,14 +34,14 @@ pub(super) struct Stage {
 impl RegexStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.expression.is_empty() {
-            return Err(("expression", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("expression", "must not be empty"));
         }
         if self.source.as_deref() == Some("") {
-            return Err(("source", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("source", "must not be empty"));
         }
         self.build()
             .map(drop)
-            .map_err(|error| ("expression", error))
+            .map_err(|error| ArgumentError::new("expression", error))
     }
 
     /// # Errors

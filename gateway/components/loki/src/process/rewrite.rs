@@ -3,6 +3,7 @@
 use std::{borrow::Cow, collections::HashMap};
 
 use common::{ArgumentError, template::Template};
+use engine::graph::ComponentError;
 use regex::Regex;
 
 use super::{
@@ -32,14 +33,16 @@ pub(super) struct Templated {
 impl TemplateStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.source.is_empty() {
-            return Err(("source", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("source", "must not be empty"));
         }
-        self.build().map(drop).map_err(|error| ("template", error))
+        self.build()
+            .map(drop)
+            .map_err(|error| ArgumentError::new("template", error))
     }
 
     /// # Errors
     /// Fails if the template is invalid.
-    pub(super) fn build(&self) -> Result<Templated, String> {
+    pub(super) fn build(&self) -> Result<Templated, ComponentError> {
         Ok(Templated {
             source: self.source.clone(),
             template: Template::new(&self.template)?,
@@ -97,19 +100,19 @@ pub(super) struct Replace {
 impl ReplaceStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.expression.is_empty() {
-            return Err(("expression", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("expression", "must not be empty"));
         }
         if let Err(error) = Template::new(&self.replace) {
-            return Err(("replace", error));
+            return Err(ArgumentError::new("replace", error));
         }
         self.build()
             .map(drop)
-            .map_err(|error| ("expression", error))
+            .map_err(|error| ArgumentError::new("expression", error))
     }
 
     /// # Errors
     /// Fails if the regular expression or the template is invalid.
-    pub(super) fn build(&self) -> Result<Replace, String> {
+    pub(super) fn build(&self) -> Result<Replace, ComponentError> {
         Ok(Replace {
             expression: pattern("expression", &self.expression)?,
             template: Template::new(&self.replace)?,
@@ -124,7 +127,7 @@ impl Replace {
         &self,
         text: &str,
         extracted: &Extracted,
-    ) -> Result<(String, HashMap<String, String>), String> {
+    ) -> Result<(String, HashMap<String, String>), ComponentError> {
         let mut data = data(extracted);
         let values = data.len();
         let mut out = String::new();

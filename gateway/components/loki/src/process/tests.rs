@@ -17,6 +17,7 @@ fn pipeline(stages: &str) -> Result<Pipeline, String> {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     let ctx = ComponentContext::alone("loki.process.test", services);
     Pipeline::new(&arguments.stages, &mut StageBuilder::new(&ctx))
+        .map_err(|error| error.to_string())
 }
 
 /// Processes a batch and flushes all pending blocks.

@@ -33,7 +33,7 @@ impl OutputStage {
 
 fn not_empty(argument: &'static str, text: &str) -> Result<(), ArgumentError> {
     if text.is_empty() {
-        Err((argument, "must not be empty".to_owned()))
+        Err(ArgumentError::new(argument, "must not be empty"))
     } else {
         Ok(())
     }
@@ -137,16 +137,16 @@ pub(super) enum TruncateTarget {
 impl TruncateRule {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.limit.0 == 0 {
-            return Err(("limit", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new("limit", "must be greater than 0"));
         }
         if self.source_type == TruncateTarget::Line && !self.sources.is_empty() {
-            return Err((
+            return Err(ArgumentError::new(
                 "sources",
-                "must not be set when source_type is \"line\"".to_owned(),
+                "must not be set when source_type is \"line\"",
             ));
         }
         if self.limit.0 <= self.suffix.len() as u64 && !self.suffix.is_empty() {
-            return Err(("suffix", "must be shorter than limit".to_owned()));
+            return Err(ArgumentError::new("suffix", "must be shorter than limit"));
         }
         Ok(())
     }
@@ -276,11 +276,11 @@ pub(super) struct Luhn {
 impl LuhnStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.source.as_deref() == Some("") {
-            return Err(("source", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("source", "must not be empty"));
         }
         self.build()
             .map(drop)
-            .map_err(|error| ("skip_regex", error))
+            .map_err(|error| ArgumentError::new("skip_regex", error))
     }
 
     /// # Errors

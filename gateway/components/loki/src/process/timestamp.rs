@@ -160,10 +160,12 @@ impl TimestampStage {
     fn check(&self) -> Result<(), ArgumentError> {
         for (argument, text) in [("source", &self.source), ("format", &self.format)] {
             if text.is_empty() {
-                return Err((argument, "must not be empty".to_owned()));
+                return Err(ArgumentError::new(argument, "must not be empty"));
             }
         }
-        self.build().map(drop).map_err(|error| ("location", error))
+        self.build()
+            .map(drop)
+            .map_err(|error| ArgumentError::new("location", error))
     }
 
     /// # Errors

@@ -63,7 +63,7 @@ impl EventLogMessageStage {
             Ok(())
         } else {
             let reason = format!("is {:?}, which is not a valid label name", self.source);
-            Err(("source", reason))
+            Err(ArgumentError::new("source", reason))
         }
     }
 }
@@ -93,7 +93,7 @@ impl LineStage for EventLogMessageStage {
 impl WindowsEventStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.source.is_empty() {
-            Err(("source", "must not be empty".to_owned()))
+            Err(ArgumentError::new("source", "must not be empty"))
         } else {
             Ok(())
         }

@@ -27,6 +27,7 @@ mod sharding;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use common::{
+    ArgumentError,
     blocks::http_server::{GrpcServer, HttpServer},
     meters::counter,
     sharding::{Clustering, ShardRouter},
@@ -34,7 +35,7 @@ use common::{
 };
 use engine::{
     delivery::Intake,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     net::tenant::TENANT_HEADER,
     relabel::Rules,
 };
@@ -88,11 +89,11 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.max_send_message_size.0 == 0 {
-            return Err((
+            return Err(ArgumentError::new(
                 "max_send_message_size",
-                "must be greater than zero".to_owned(),
+                "must be greater than zero",
             ));
         }
         Ok(())
@@ -114,7 +115,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
         arguments.http.server()?;
         arguments.http.address()?;
@@ -125,7 +126,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let Arguments { http, .. } = &self.arguments;
         let tenant = self.arguments.tenant.as_ref();
         let tenant_header = tenant.map_or(Ok(TENANT_HEADER), Tenant::name)?;
@@ -160,6 +161,6 @@ impl graph::Component for Component {
                 "Number of log entries accepted and forwarded",
             ),
         };
-        Ok(http.serve(&self.ctx, service, stop).await?)
+        http.serve(&self.ctx, service, stop).await
     }
 }

@@ -36,7 +36,7 @@ use common::{
 };
 use engine::{
     batch::{Batch, Codec, Context, Entry, Labels, Loki, Payload, Refusal, Signal},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     net::{
         answer::{Answer, delay, only_post, plain, refuse},
         credential::is_right,
@@ -101,7 +101,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that invalid ones fail the reload.
         arguments.http.server()?;
         arguments.http.address()?;
@@ -112,7 +112,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let http = &self.arguments.http;
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
         let tenant = Tenant {
@@ -126,7 +126,7 @@ impl graph::Component for Component {
             labeler: Mutex::new(Labeler::new(BTreeMap::new(), rules)),
             entrance,
         };
-        Ok(http.serve(&self.ctx, service, stop).await?)
+        http.serve(&self.ctx, service, stop).await
     }
 }
 

@@ -33,7 +33,7 @@ use common::{
 };
 use engine::{
     batch::{Entry, Labels, Loki},
-    graph::{self, ComponentContext, Health},
+    graph::{self, ComponentContext, ComponentError, Health},
     relabel::Rules,
 };
 use futures::future::try_join_all;
@@ -138,17 +138,20 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.pull_range < Duration::from_secs(1) || self.pull_range > RANGE_MAX {
-            return Err(("pull_range", "must be between 1s and 1h".to_owned()));
+            return Err(ArgumentError::new(
+                "pull_range",
+                "must be between 1s and 1h",
+            ));
         }
         if self.workers == 0 {
-            return Err(("workers", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new("workers", "must be greater than 0"));
         }
         let fields = self.fields();
-        let fields = fields.map_err(|why| ("fields_type", why))?;
+        let fields = fields.map_err(|why| ArgumentError::new("fields_type", why))?;
         if fields.is_empty() {
-            Err((
+            Err(ArgumentError::new(
                 "additional_fields",
-                "must not be empty when fields_type is \"custom\"".to_owned(),
+                "must not be empty when fields_type is \"custom\"",
             ))
         } else {
             Ok(())
@@ -195,7 +198,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let client = HttpClient::new(&HttpClientArguments {
             proxy_from_environment: true,
             ..HttpClientArguments::default()
@@ -211,7 +214,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let Arguments {
             labels, zone_id, ..
         } = &self.arguments;
@@ -291,7 +294,7 @@ struct Zone<'z> {
 
 impl Zone<'_> {
     /// Fetches a time range, sorted by timestamp.
-    async fn fetch(&self, from: Duration, until: Duration) -> Result<Vec<Entry>, String> {
+    async fn fetch(&self, from: Duration, until: Duration) -> Result<Vec<Entry>, ComponentError> {
         let parts = parts(from, until, self.component.arguments.workers);
         let parts = parts
             .into_iter()
@@ -301,7 +304,11 @@ impl Zone<'_> {
         Ok(lines)
     }
 
-    async fn fetch_range(&self, from: Duration, until: Duration) -> Result<Vec<Entry>, String> {
+    async fn fetch_range(
+        &self,
+        from: Duration,
+        until: Duration,
+    ) -> Result<Vec<Entry>, ComponentError> {
         let Component {
             arguments, client, ..
         } = self.component;
@@ -338,7 +345,7 @@ impl Zone<'_> {
                     );
                     return Ok(Vec::new());
                 }
-                Err(format!("Cloudflare returned {status}: {message}"))
+                Err(format!("Cloudflare returned {status}: {message}").into())
             }
         }
     }

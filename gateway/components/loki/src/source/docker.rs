@@ -39,7 +39,7 @@ use common::{
 use container::Container;
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     relabel::Rules,
 };
 use futures::future::join_all;
@@ -91,10 +91,14 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "refresh_interval",
+                "must be greater than 0",
+            ));
         }
         let host = Host::parse(&self.host);
-        host.map(drop).map_err(|why| ("host", why))
+        host.map(drop)
+            .map_err(|why| ArgumentError::new("host", why))
     }
 
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
@@ -149,7 +153,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             host: Host::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
             client: HttpClient::new(&arguments.client())?,
@@ -172,7 +176,7 @@ impl graph::Component for Component {
         containers.map(info).collect()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let log = self.ctx.services().log().clone();
         let metric = |name, help| counter(&self.ctx, name, help);
         let shared = SharedState {

@@ -31,7 +31,7 @@ use encoding_rs::UTF_8;
 use engine::{
     batch::Labels,
     discovery::Target,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use lines::FileLines;
 use metrics::Metrics;
@@ -148,7 +148,7 @@ pub struct FileMatch {
 impl FileMatch {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.sync_period.is_zero() {
-            Err(("sync_period", "must be greater than 0".to_owned()))
+            Err(ArgumentError::new("sync_period", "must be greater than 0"))
         } else {
             Ok(())
         }
@@ -170,7 +170,10 @@ pub struct FileWatch {
 impl FileWatch {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.min_poll_frequency.is_zero() {
-            return Err(("min_poll_frequency", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "min_poll_frequency",
+                "must be greater than 0",
+            ));
         }
         Ok(())
     }
@@ -178,9 +181,10 @@ impl FileWatch {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        self.charset().map_err(|error| ("encoding", error))?;
+        self.charset()
+            .map_err(|error| ArgumentError::new("encoding", error))?;
         if self.file_match.as_ref().is_some_and(|block| block.enabled) {
-            Pattern::all(&self.targets).map_err(|error| ("targets", error))?;
+            Pattern::all(&self.targets).map_err(|error| ArgumentError::new("targets", error))?;
         }
         Ok(())
     }
@@ -226,7 +230,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self { arguments, ctx })
     }
 
@@ -234,7 +238,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let files = Files::new(&self.arguments, &self.ctx).await?;
         let mut logs = Logs::new(Arc::new(files));
         let found = self.arguments.file_match.as_ref();
@@ -262,9 +266,9 @@ impl graph::Component for Component {
 }
 
 /// Waits for the next glob search. Never returns if glob matching is disabled.
-async fn next(patterns: Option<&mut Search>) -> Result<Vec<Target>, String> {
+async fn next(patterns: Option<&mut Search>) -> Result<Vec<Target>, ComponentError> {
     match patterns {
-        Some(patterns) => patterns.find().await,
+        Some(patterns) => Ok(patterns.find().await?),
         None => std::future::pending().await,
     }
 }
@@ -283,7 +287,7 @@ struct Files {
 }
 
 impl Files {
-    async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let places = FilePositions::open(ctx.services().log(), ctx.id()).await?;
         let archives = arguments.decompression.as_ref();
         let archives = archives.filter(|block| block.enabled);

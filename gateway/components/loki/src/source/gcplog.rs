@@ -34,7 +34,7 @@ use common::{
     blocks::http_server::{GrpcServer, HttpServer},
 };
 use engine::{
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     relabel::Rules,
 };
 use syntax::ByteSize;
@@ -131,11 +131,11 @@ pub struct Push {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         match (&self.pull, &self.push) {
-            (Some(_), Some(_)) => Err((
+            (Some(_), Some(_)) => Err(ArgumentError::new(
                 "pull",
-                "and push are mutually exclusive; set only one".into(),
+                "and push are mutually exclusive; set only one",
             )),
-            (None, None) => Err(("pull", "or push must be set".to_owned())),
+            (None, None) => Err(ArgumentError::new("pull", "or push must be set")),
             _ => Ok(()),
         }
     }
@@ -156,7 +156,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         if let Some(push) = &arguments.push {
             // Load the certificates now, so that invalid ones fail the reload.
             push.http.server()?;
@@ -169,7 +169,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let Arguments {
             forward_to,
             relabel_rules,
@@ -177,10 +177,10 @@ impl graph::Component for Component {
             push,
         } = &self.arguments;
         if let Some(pull) = pull {
-            return Ok(pull::run(&self.ctx, pull, relabel_rules, forward_to, &stop).await?);
+            return pull::run(&self.ctx, pull, relabel_rules, forward_to, &stop).await;
         }
         match push {
-            Some(push) => Ok(push::run(&self.ctx, push, relabel_rules, forward_to, stop).await?),
+            Some(push) => push::run(&self.ctx, push, relabel_rules, forward_to, stop).await,
             None => Ok(()),
         }
     }

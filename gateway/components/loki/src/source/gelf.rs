@@ -25,7 +25,7 @@ use chunks::Chunks;
 use common::{ArgumentError, meters::counter};
 use engine::{
     batch::{Codec, Entry, Labels, Loki},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     net::{Address, listener::has_port},
     relabel::Rules,
 };
@@ -87,7 +87,7 @@ impl Arguments {
             Ok(())
         } else {
             let reason = format!("{:?} is not host:port", self.listen_address);
-            Err(("listen_address", reason))
+            Err(ArgumentError::new("listen_address", reason))
         }
     }
 }
@@ -106,7 +106,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self { arguments, ctx })
     }
 
@@ -114,7 +114,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let place = Address::Udp(self.arguments.listen_address.clone());
         let socket = self.ctx.services().listeners().open(&place).await?;
         let Some(socket) = socket.datagrams() else {

@@ -35,7 +35,7 @@ use common::{
 };
 use engine::{
     batch::{Batch, Context, Entry, Labels, Loki, Payload, Refusal, Signal},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     net::answer::{Answer, only_post, plain, refuse},
     relabel::Rules,
 };
@@ -98,7 +98,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that invalid ones fail the reload.
         arguments.http.server()?;
         arguments.http.address()?;
@@ -109,7 +109,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let Arguments { http, labels, .. } = &self.arguments;
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
         let tenant = Tenant {
@@ -131,7 +131,7 @@ impl graph::Component for Component {
                 "Requests that are not valid Heroku drain messages",
             ),
         };
-        Ok(http.serve(&self.ctx, service, stop).await?)
+        http.serve(&self.ctx, service, stop).await
     }
 }
 

@@ -37,7 +37,7 @@ use common::{
 use cursor::Cursor;
 use engine::{
     batch::{self, Labels, Loki},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     relabel::Rules,
 };
 use export::{Entry, Export};
@@ -131,7 +131,7 @@ impl Arguments {
             None => Ok(()),
             Some(other) => {
                 let reason = format!("contains {other:?}, which is not of the form FIELD=value");
-                Err(("matches", reason))
+                Err(ArgumentError::new("matches", reason))
             }
         }
     }
@@ -151,7 +151,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self { arguments, ctx })
     }
 
@@ -159,7 +159,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let log = self.ctx.services().log().clone();
         let positions = Positions::open(&log, self.ctx.id(), cursor::NAMES).await?;
         let position = positions.of(KEY)?;

@@ -34,7 +34,7 @@ use common::{
 };
 use engine::{
     batch::{Entry, Labels, Loki},
-    graph::{self, ComponentContext, Health},
+    graph::{self, ComponentContext, ComponentError, Health},
     relabel::Rules,
 };
 use kafka::{
@@ -160,11 +160,12 @@ impl Authentication {
             "" | "none" | "ssl" => Ok(()),
             "sasl" => {
                 let sasl = self.sasl_config.sasl();
-                sasl.map(drop).map_err(|why| ("sasl_config", why))
+                sasl.map(drop)
+                    .map_err(|why| ArgumentError::new("sasl_config", why))
             }
             other => {
                 let why = format!("is {other:?}, expected \"none\", \"ssl\" or \"sasl\"");
-                Err(("type", why))
+                Err(ArgumentError::new("type", why))
             }
         }
     }
@@ -180,7 +181,7 @@ impl Authentication {
 }
 
 impl SaslConfig {
-    fn sasl(&self) -> Result<Sasl, String> {
+    fn sasl(&self) -> Result<Sasl, ComponentError> {
         let mechanism = match self.mechanism.as_str() {
             "" => "PLAIN",
             mechanism => mechanism,
@@ -188,29 +189,32 @@ impl SaslConfig {
         if mechanism != "OAUTHBEARER" {
             let password = self.password.as_ref().map_or("", Secret::expose);
             let sasl = with_password(mechanism, &self.user, password);
-            return sasl.map_err(|why| format!("mechanism {why}, or \"OAUTHBEARER\""));
+            return Ok(sasl.map_err(|why| format!("mechanism {why}, or \"OAUTHBEARER\""))?);
         }
         match &self.oauth_config {
             Some(config) if config.token_provider == "azure" => {
-                azure::tokens(&config.scopes).map(Sasl::Token)
+                Ok(azure::tokens(&config.scopes).map(Sasl::Token)?)
             }
             Some(config) => Err(format!(
                 "oauth_config.token_provider {:?} is not supported: use \"azure\"",
                 config.token_provider
-            )),
-            None => Err("mechanism \"OAUTHBEARER\" requires an oauth_config block".to_owned()),
+            )
+            .into()),
+            None => Err("mechanism \"OAUTHBEARER\" requires an oauth_config block".into()),
         }
     }
 }
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        check_brokers(&self.brokers).map_err(|why| ("brokers", why))?;
+        check_brokers(&self.brokers).map_err(|why| ArgumentError::new("brokers", why))?;
         if self.topics.is_empty() {
-            return Err(("topics", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("topics", "must not be empty"));
         }
-        wanted(&self.topics).map_err(|why| ("topics", why))?;
-        self.strategy().map(drop).map_err(|why| ("assignor", why))
+        wanted(&self.topics).map_err(|why| ArgumentError::new("topics", why))?;
+        self.strategy()
+            .map(drop)
+            .map_err(|why| ArgumentError::new("assignor", why))
     }
 
     fn strategy(&self) -> Result<Strategy, String> {
@@ -226,7 +230,7 @@ impl Arguments {
             })
     }
 
-    fn options(&self) -> Result<Options, String> {
+    fn options(&self) -> Result<Options, ComponentError> {
         let group = match self.group_id.as_str() {
             "" => "promtail",
             group => group,
@@ -251,11 +255,11 @@ impl Arguments {
         })
     }
 
-    fn access(&self) -> Result<Access, String> {
+    fn access(&self) -> Result<Access, ComponentError> {
         let authentication = &self.authentication;
         let tls = authentication.tls().map(|tls| {
             let client = tls.client(&[])?;
-            Ok::<_, String>((client, tls.server_name()))
+            Ok::<_, ComponentError>((client, tls.server_name()))
         });
         let sasl = match authentication.r#type.as_str() {
             "sasl" => Some(authentication.sasl_config.sasl()?),
@@ -283,7 +287,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that invalid ones fail the reload.
         arguments.access()?;
         Ok(Self { arguments, ctx })
@@ -293,7 +297,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let read = || {
             let (component, stop) = (self.clone(), stop.clone());
             async move { component.read(&stop).await }
@@ -305,12 +309,12 @@ impl graph::Component for Component {
 
 impl Component {
     /// Consumes until cancelled or until the connection to the cluster fails.
-    async fn read(&self, stop: &CancellationToken) -> Result<(), String> {
+    async fn read(&self, stop: &CancellationToken) -> Result<(), ComponentError> {
         let cluster = self.arguments.access()?.cluster();
         let options = self.arguments.options()?;
         let lines = Lines::new(self, &options.group).await?;
         let ended = consumer::run(&cluster, &options, &lines, stop).await;
-        ended.map_err(|error| error.to_string())
+        Ok(ended.map_err(|error| error.to_string())?)
     }
 }
 
@@ -334,7 +338,7 @@ struct State {
 }
 
 impl Lines {
-    async fn new(component: &Component, group: &str) -> Result<Self, String> {
+    async fn new(component: &Component, group: &str) -> Result<Self, ComponentError> {
         let Component { arguments, ctx } = component;
         let (labels, rules) = (&arguments.labels, arguments.relabel_rules.clone());
         let names = ["committed", "taken"];
@@ -518,8 +522,11 @@ mod tests {
     fn check(more: &str) -> Result<(), String> {
         let text = format!("brokers = [\"a:9092\"]\nforward_to = []\n{more}");
         let arguments = decode::<Arguments>(&text)?;
-        arguments.options()?;
-        arguments.access().map(drop)
+        arguments.options().map_err(|error| error.to_string())?;
+        arguments
+            .access()
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
     #[test]

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use common::{kubernetes::ServerArguments, sharding::Clustering};
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
@@ -74,7 +74,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
         let (mut containers, mut faults) = (Vec::new(), Vec::new());
@@ -102,7 +102,7 @@ impl graph::Component for Component {
             .show(&self.containers)
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         for fault in &self.faults {
             tracing::error!(component = %self.ctx.id(), "{fault}");
         }

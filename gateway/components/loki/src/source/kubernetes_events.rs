@@ -30,7 +30,7 @@ use common::{
 };
 use engine::{
     cluster::LoadMeter,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use kube::Client;
 use line::Format;
@@ -79,16 +79,16 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.job_name.is_empty() {
-            return Err(("job_name", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("job_name", "must not be empty"));
         }
         if self.namespaces.len() > NAMESPACES_MAX {
             let why = format!(
                 "has more than {NAMESPACES_MAX} entries; leave it empty to watch all namespaces"
             );
-            return Err(("namespaces", why));
+            return Err(ArgumentError::new("namespaces", why));
         }
         if self.namespaces.iter().any(String::is_empty) {
-            Err(("namespaces", "contains an empty name".to_owned()))
+            Err(ArgumentError::new("namespaces", "contains an empty name"))
         } else {
             Ok(())
         }
@@ -152,7 +152,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
         Ok(Self {
@@ -178,7 +178,7 @@ impl graph::Component for Component {
         shown.collect()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let arguments = &self.arguments;
         let events = Events {
             client: arguments.client.access()?.connect(Arc::new(())).await?,

@@ -31,7 +31,7 @@ use common::{
     },
     sharding::Clustering,
 };
-use engine::graph::{self, ComponentContext};
+use engine::graph::{self, ComponentContext, ComponentError};
 use find::{ReconcileReport, Snapshot};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::core::Selector;
@@ -149,7 +149,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
         Ok(Self {
@@ -172,7 +172,7 @@ impl graph::Component for Component {
         resources.chain(targets).collect()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let health = Arc::new(HealthErrors::new(
             &self.ctx,
             "tailing the logs selected by PodLogs resources",
@@ -205,7 +205,7 @@ impl Component {
         &self,
         board: &Arc<WatchStatus>,
         tasks: &mut JoinSet<()>,
-    ) -> Result<Cluster, String> {
+    ) -> Result<Cluster, ComponentError> {
         let connection = &Connection::to(&self.arguments.client.access()?).await?;
         let mut watches = Watches {
             connection,

@@ -18,7 +18,7 @@ use common::sharding::{
 };
 use engine::{
     cluster::{LoadMeter, Open, RingKey},
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
 };
 use protos::Signal;
 use tokio::{
@@ -145,7 +145,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         source: Arc<S>,
         kept: Arc<ReaderState<S, N>>,
         clustering: Option<&Clustering>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         let services = ctx.services();
         let positions = match kept.positions.get() {
             Some(positions) => positions.clone(),

@@ -35,7 +35,7 @@ use common::{
 };
 use engine::{
     batch::Payload,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     net::{Address, Listener, listener::has_port, tls::Encryption},
     relabel::Rules,
 };
@@ -187,7 +187,10 @@ pub struct CiscoComponents {
 impl CiscoComponents {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.parts() == Cisco::default() && !self.second_fractions {
-            Err(("enable_all", "or another argument must be true".to_owned()))
+            Err(ArgumentError::new(
+                "enable_all",
+                "or another argument must be true",
+            ))
         } else {
             Ok(())
         }
@@ -209,7 +212,7 @@ impl ListenerBlock {
                 "is {:?}, expected host:port, such as \"0.0.0.0:514\"",
                 self.address
             );
-            return Err(("address", reason));
+            return Err(ArgumentError::new("address", reason));
         }
         let (format, is_raw) = (self.syslog_format, self.syslog_format == Format::Raw);
         let not_5424 = format != Format::Rfc5424;
@@ -237,7 +240,10 @@ impl ListenerBlock {
             ),
         ];
         if let Some((argument, _)) = without_effect.into_iter().find(|(_, is_given)| *is_given) {
-            return Err((argument, "has no effect with this syslog_format".to_owned()));
+            return Err(ArgumentError::new(
+                argument,
+                "has no effect with this syslog_format",
+            ));
         }
         Ok(())
     }
@@ -345,7 +351,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that invalid ones fail the reload.
         for block in &arguments.listeners {
             block.encryption()?;
@@ -376,7 +382,7 @@ impl graph::Component for Component {
         shown.collect()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let outlet = Outlet::new(&self.ctx, &self.arguments.forward_to);
         let counts = SyslogMetrics::new(&self.ctx);
         let places = self.arguments.listeners.iter().map(ListenerBlock::place);

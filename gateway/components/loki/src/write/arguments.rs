@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::blocks::push_endpoint::{self, PushEndpoint};
+use common::{
+    ArgumentError,
+    blocks::push_endpoint::{self, PushEndpoint},
+};
 use engine::{
     batch::{Codec, Merging, Tenant},
     delivery::{CatchUp, Endpoints, QueueSettings, QueueSize, Settings},
@@ -94,16 +97,15 @@ pub struct QueueConfig {
     pub min_shards: u64,
 }
 
-/// The name of an invalid argument, and the error message.
-type Wrong = (&'static str, String);
-
 /// The limit of `min_shards`. Each request in flight needs a connection and memory for its body.
 const SHARDS_MAX: u64 = 1000;
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let queues = self.queues(&"".into());
-        queues.map(drop).map_err(|message| ("endpoint", message))
+        queues
+            .map(drop)
+            .map_err(|message| ArgumentError::new("endpoint", message))
     }
 
     /// The longest `drain_timeout` that is set.
@@ -126,22 +128,29 @@ impl Arguments {
 }
 
 impl QueueConfig {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.capacity.is_some_and(|capacity| capacity.0 == 0) {
-            return Err(("capacity", "must be greater than zero".to_owned()));
+            return Err(ArgumentError::new("capacity", "must be greater than zero"));
         }
         if self.min_shards > SHARDS_MAX {
-            return Err(("min_shards", format!("must be at most {SHARDS_MAX}")));
+            return Err(ArgumentError::new(
+                "min_shards",
+                format!("must be at most {SHARDS_MAX}"),
+            ));
         }
         Ok(())
     }
 }
 
 impl Endpoint {
-    fn check(&self) -> Result<(), Wrong> {
-        self.tenant().map_err(|message| ("tenant_id", message))?;
+    fn check(&self) -> Result<(), ArgumentError> {
+        self.tenant()
+            .map_err(|message| ArgumentError::new("tenant_id", message))?;
         if self.batch_size.0 == 0 {
-            return Err(("batch_size", "must be greater than zero".to_owned()));
+            return Err(ArgumentError::new(
+                "batch_size",
+                "must be greater than zero",
+            ));
         }
         Ok(())
     }

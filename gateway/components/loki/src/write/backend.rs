@@ -6,6 +6,7 @@ use common::blocks::push_endpoint::Pusher;
 use engine::{
     batch::Tenant,
     delivery::{Destination, Request, SendFuture, Verdict, classify},
+    graph::ComponentError,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use protos::Signal;
@@ -26,7 +27,7 @@ impl Backend {
     ///
     /// # Errors
     /// Returns a message that names the invalid argument.
-    pub(super) fn new(endpoint: &Endpoint, metrics: WriteMetrics) -> Result<Self, String> {
+    pub(super) fn new(endpoint: &Endpoint, metrics: WriteMetrics) -> Result<Self, ComponentError> {
         Ok(Self {
             pusher: Pusher::new(&endpoint.push)?,
             retries_429: endpoint.push.retry_on_http_429,
@@ -46,7 +47,11 @@ impl Backend {
         }
         let url = match self.pusher.url() {
             Ok(url) => url.clone(),
-            Err(message) => return Verdict::Pause { message },
+            Err(error) => {
+                return Verdict::Pause {
+                    message: error.to_string(),
+                };
+            }
         };
         let body = request.frame.bytes.clone();
         let started = Instant::now();
@@ -94,7 +99,10 @@ impl Destination for Backend {
     }
 
     fn ready(&self) -> Result<(), String> {
-        self.pusher.url().map(drop)
+        self.pusher
+            .url()
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
     fn lost(&self, tenant: &Tenant, reason: &str, items: u64, bytes: u64) {

@@ -23,9 +23,10 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use common::ArgumentError;
 use engine::{
     batch::Metadata,
-    graph::{self, ComponentContext, Health},
+    graph::{self, ComponentContext, ComponentError, Health},
 };
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
 use syntax::Secret;
@@ -136,7 +137,7 @@ impl Htpasswd {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let Self {
             username,
             password,
@@ -146,20 +147,20 @@ impl Arguments {
         } = self;
         if self.delegates.is_some() && self.users_are_tenants == Some(false) {
             let reason = "has no effect with users_are_tenants = false; remove one of them";
-            return Err(("delegates", reason.to_owned()));
+            return Err(ArgumentError::new("delegates", reason));
         }
         let mut patterns = self.delegates.iter().flatten();
         if let Some(pattern) = patterns.find(|pattern| pattern.trim_end_matches('*').contains('*'))
         {
             let reason =
                 format!("has the invalid pattern {pattern:?}: * is only allowed at the end");
-            return Err(("delegates", reason));
+            return Err(ArgumentError::new("delegates", reason));
         }
         // An unset environment variable evaluates to an empty string.
         let has_username = username.as_ref().is_some_and(|name| !name.is_empty());
         let has_password = expose(password.as_ref()).is_some_and(|text| !text.is_empty());
         if has_username && !has_password {
-            return Err(("username", "needs a password".to_owned()));
+            return Err(ArgumentError::new("username", "needs a password"));
         }
         if htpasswd.is_some() {
             return Ok(());
@@ -170,11 +171,11 @@ impl Arguments {
                     Some(_) => "is empty",
                     None => "is not set: add a client_auth or htpasswd block",
                 };
-                Err(("username", reason.to_owned()))
+                Err(ArgumentError::new("username", reason))
             }
             Some(block) if block.is_empty() => {
                 let reason = "has no credentials: username and password are empty";
-                Err(("client_auth", reason.to_owned()))
+                Err(ArgumentError::new("client_auth", reason))
             }
             _ => Ok(()),
         }
@@ -194,7 +195,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let client = Client::new(&arguments)?.map(|client| Arc::new(client) as Arc<dyn ClientAuth>);
         let rules = TenantRules {
             users_are_tenants: arguments
@@ -225,7 +226,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         match self.arguments.htpasswd_file() {
             Some(path) => drop(stop.run_until_cancelled(self.watch(path)).await),
             None => stop.cancelled().await,
@@ -408,7 +409,7 @@ mod tests {
         }
     }
 
-    fn build(arguments: Arguments) -> Result<Component, graph::ComponentError> {
+    fn build(arguments: Arguments) -> Result<Component, ComponentError> {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         graph::Component::build(arguments, ComponentContext::alone("test", services))
     }
@@ -512,7 +513,7 @@ mod tests {
             password: None,
             ..arguments(Some("bob"), None)
         };
-        assert_eq!(lonely.check().unwrap_err().0, "username");
+        assert_eq!(lonely.check().unwrap_err().argument, "username");
         let half = ClientBlock {
             password: Some(Secret::new("x")),
             password_file: None,

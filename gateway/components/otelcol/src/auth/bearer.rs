@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Metadata, Refusal},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -55,7 +55,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let token = Arc::new(Token::new(&arguments)?);
         let handler = Handler::auth(ctx.id(), Some(token.clone()), Some(token));
         Ok(Self { handler })

@@ -18,10 +18,13 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use common::google::{TokenKind, TokenSource};
+use common::{
+    ArgumentError,
+    google::{TokenKind, TokenSource},
+};
 use engine::{
     batch::Metadata,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::sleep;
@@ -89,9 +92,12 @@ pub enum TokenType {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, &'static str)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.token_type == TokenType::Id && self.audience.is_empty() {
-            Err(("audience", "must be set for an id_token"))
+            Err(ArgumentError::new(
+                "audience",
+                "must be set for an id_token",
+            ))
         } else {
             Ok(())
         }
@@ -116,7 +122,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let bank = TokenSource::new(|name| std::env::var(name).ok())?;
         let holder = Arc::new(TokenCache::new(arguments, bank));
         let handler = Handler::auth(ctx.id(), Some(holder.clone()), None);
@@ -129,7 +135,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let work = async {
             let mut renewal = SystemTime::UNIX_EPOCH;
             loop {
@@ -171,11 +177,12 @@ impl TokenCache {
             let left = until.duration_since(now).unwrap_or_default();
             *until - MARGIN.min(left / 2)
         });
-        self.held.hold(found.map(|(token, _)| token));
+        let token = found.map(|(token, _)| token);
+        self.held.hold(token.map_err(|error| error.to_string()));
         renewal
     }
 
-    async fn fetch_token(&self) -> Result<(HeaderValue, SystemTime), String> {
+    async fn fetch_token(&self) -> Result<(HeaderValue, SystemTime), ComponentError> {
         let credentials = self.bank.find().await?;
         let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
         let project = match given(&self.arguments.project).or_else(|| self.bank.project()) {

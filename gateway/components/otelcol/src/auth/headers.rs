@@ -18,9 +18,10 @@
 
 use std::sync::Arc;
 
+use common::ArgumentError;
 use engine::{
     batch::Metadata,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use syntax::OptionalSecret;
@@ -82,9 +83,12 @@ pub enum Action {
 }
 
 impl Header {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if HeaderName::from_bytes(self.key.as_bytes()).is_err() {
-            return Err(("key", format!("is not a valid header name: {:?}", self.key)));
+            return Err(ArgumentError::new(
+                "key",
+                format!("is not a valid header name: {:?}", self.key),
+            ));
         }
         let sources = [
             self.value.is_some(),
@@ -95,17 +99,17 @@ impl Header {
             1 => {}
             0 => {
                 let reason = "needs one of value, from_context and from_attribute";
-                return Err(("key", reason.to_owned()));
+                return Err(ArgumentError::new("key", reason));
             }
             _ => {
                 let reason = "takes only one of value, from_context and from_attribute";
-                return Err(("key", reason.to_owned()));
+                return Err(ArgumentError::new("key", reason));
             }
         }
         if self.from_attribute.as_deref() == Some("raw") {
             let reason = "must not be \"raw\": the client's credentials would be written to disk with \
                           its data; use \"username\"";
-            return Err(("from_attribute", reason.to_owned()));
+            return Err(ArgumentError::new("from_attribute", reason));
         }
         Ok(())
     }
@@ -131,7 +135,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let setter = Setter::new(&arguments)?;
         Ok(Self {
             handler: Handler::auth(ctx.id(), Some(Arc::new(setter)), None),
@@ -364,7 +368,7 @@ mod tests {
                 "key",
             ),
         ] {
-            assert_eq!(bad.check().unwrap_err().0, field);
+            assert_eq!(bad.check().unwrap_err().argument, field);
         }
     }
 }

@@ -18,10 +18,13 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::blocks::http_client::{HttpClient, HttpClientArguments, OAuth2, TlsConfig};
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments, OAuth2, TlsConfig},
+};
 use engine::{
     batch::Metadata,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use http::HeaderMap;
 use syntax::Secret;
@@ -115,27 +118,33 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.client_id.is_empty() && self.client_id_file.is_empty() {
-            return Err(("client_id", "or client_id_file must be set".to_owned()));
+            return Err(ArgumentError::new(
+                "client_id",
+                "or client_id_file must be set",
+            ));
         }
         if !matches!(&*self.grant_type, "" | CLIENT_CREDENTIALS) {
             let reason = format!(
                 "is {:?}, and only {CLIENT_CREDENTIALS:?} is supported",
                 self.grant_type
             );
-            return Err(("grant_type", reason));
+            return Err(ArgumentError::new("grant_type", reason));
         }
         let has_secret = self.client_secret.as_ref();
         let has_secret = has_secret.is_some_and(|secret| !secret.expose().is_empty());
         if !has_secret && self.client_secret_file.is_empty() {
-            return Err((
+            return Err(ArgumentError::new(
                 "client_secret",
-                "or client_secret_file must be set".to_owned(),
+                "or client_secret_file must be set",
             ));
         }
         if let Some((name, _)) = self.endpoint_params.iter().find(|(_, all)| all.len() > 1) {
-            return Err(("endpoint_params", format!("has two values for {name:?}")));
+            return Err(ArgumentError::new(
+                "endpoint_params",
+                format!("has two values for {name:?}"),
+            ));
         }
         Ok(())
     }
@@ -204,7 +213,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let holder = Arc::new(TokenCache::new(&arguments)?);
         let handler = Handler::auth(ctx.id(), Some(holder.clone()), None);
         Ok(Self { holder, handler })
@@ -216,7 +225,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let work = async {
             loop {
                 self.holder.renew().await;
@@ -237,7 +246,7 @@ struct TokenCache {
 }
 
 impl TokenCache {
-    fn new(arguments: &Arguments) -> Result<Self, String> {
+    fn new(arguments: &Arguments) -> Result<Self, ComponentError> {
         Ok(Self {
             client: HttpClient::new(&arguments.client()?)?,
             timeout: match arguments.timeout {
@@ -253,7 +262,7 @@ impl TokenCache {
         let found = match timeout(self.timeout, self.client.authorization()).await {
             Ok(Ok(Some(value))) => Ok(value),
             Ok(Ok(None)) => Err("the token endpoint returned no token".to_owned()),
-            Ok(Err(error)) => Err(error),
+            Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err(format!(
                 "the token request timed out after {:?}",
                 self.timeout

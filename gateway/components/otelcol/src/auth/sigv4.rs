@@ -19,7 +19,7 @@ use std::{sync::Arc, time::SystemTime};
 use common::sigv4::{Scope, Signer, Sigv4};
 use engine::{
     batch::Metadata,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::BoxFuture;
 use http::{HeaderMap, Uri};
@@ -69,7 +69,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let signing = Signing::new(&arguments, |name| std::env::var(name).ok())?;
         Ok(Self(Handler::auth(ctx.id(), Some(Arc::new(signing)), None)))
     }

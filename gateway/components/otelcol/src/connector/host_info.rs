@@ -50,12 +50,12 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.host_identifiers.is_empty() {
-            return Err(("host_identifiers", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("host_identifiers", "must not be empty"));
         }
         if self.metrics_flush_interval.is_zero() {
-            Err((
+            Err(ArgumentError::new(
                 "metrics_flush_interval",
-                "must be greater than 0".to_owned(),
+                "must be greater than 0",
             ))
         } else {
             Ok(())

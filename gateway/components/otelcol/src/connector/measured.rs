@@ -6,7 +6,7 @@ use common::{ArgumentError, clock, uuid::uuid};
 use connectors::measured::{self, Settings, derive};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged, offload},
-    graph::{self, ComponentContext, Fanout},
+    graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use ottl::{Level, StatementError};
 use protos::Signal;
@@ -84,7 +84,7 @@ impl<A: MeasuredArguments> graph::Component for Component<A> {
     type Arguments = A;
     type Exports = Exports;
 
-    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let instance = ctx.reload_state::<Instance>();
         let settings = Signal::ALL.iter();
         let settings = settings.map(|signal| arguments.settings(*signal, &instance));
@@ -162,7 +162,7 @@ pub(super) fn default_of(value: &Value) -> Result<measured::Value, ArgumentError
         Value::Unknown => measured::Value::Text(String::new()),
         _ => {
             let why = "must be a string, a number or a boolean".to_owned();
-            return Err(("default_value", why));
+            return Err(ArgumentError::new("default_value", why));
         }
     })
 }

@@ -114,7 +114,7 @@ impl Default for Store {
 
 impl Store {
     fn check(&self) -> Result<(), ArgumentError> {
-        let refuse = |argument| Err((argument, "must be greater than 0".to_owned()));
+        let refuse = |argument| Err(ArgumentError::new(argument, "must be greater than 0"));
         match (self.max_items, self.ttl) {
             (0, _) => refuse("max_items"),
             (_, Duration::ZERO) => refuse("ttl"),
@@ -130,7 +130,7 @@ impl Arguments {
             ("store_expiration_loop", self.store_expiration_loop),
         ] {
             if value.is_zero() {
-                return Err((argument, "must be greater than 0".to_owned()));
+                return Err(ArgumentError::new(argument, "must be greater than 0"));
             }
         }
         Ok(())

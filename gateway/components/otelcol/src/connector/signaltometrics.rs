@@ -160,9 +160,9 @@ pub struct Single {
 impl Attribute {
     fn check(&self) -> Result<(), ArgumentError> {
         match &self.default_value {
-            Some(_) if self.optional => Err((
+            Some(_) if self.optional => Err(ArgumentError::new(
                 "default_value",
-                "and optional are mutually exclusive".to_owned(),
+                "and optional are mutually exclusive",
             )),
             Some(value) => default_of(value).map(drop),
             None => Ok(()),
@@ -344,8 +344,7 @@ mod tests {
     use super::*;
 
     fn settings(text: &str, signal: Signal) -> Result<Settings, String> {
-        let arguments = decode::<Arguments>(&format!("{text}\noutput {{ }}"));
-        let arguments = arguments?;
+        let arguments = decode::<Arguments>(&format!("{text}\noutput {{ }}"))?;
         Ok(arguments
             .settings(signal, &Instance("me".to_owned()))
             .unwrap())

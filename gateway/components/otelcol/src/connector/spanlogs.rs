@@ -25,7 +25,7 @@ use std::sync::Arc;
 use common::clock;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, ComponentContext, Fanout},
+    graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use protos::{
     Signal,
@@ -136,7 +136,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let output = arguments.output.outputs(&ctx).of(Signal::Logs).clone();
         Ok(Self {
             ctx,

@@ -150,7 +150,7 @@ pub struct Dimension {
 
 impl Dimension {
     fn check(&self) -> Result<(), ArgumentError> {
-        let refuse = |argument, why: &str| Err((argument, why.to_owned()));
+        let refuse = |argument, why: &str| Err(ArgumentError::new(argument, why));
         let is_set = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
         match (is_set(&self.name), is_set(&self.glob)) {
             (true, true) => refuse("glob", "and name are mutually exclusive; set only one"),
@@ -203,11 +203,11 @@ pub struct Histogram {
 impl Histogram {
     fn check(&self) -> Result<(), ArgumentError> {
         match (&self.explicit, &self.exponential) {
-            (Some(_), Some(_)) => Err((
+            (Some(_), Some(_)) => Err(ArgumentError::new(
                 "exponential",
-                "and explicit are mutually exclusive; set only one".to_owned(),
+                "and explicit are mutually exclusive; set only one",
             )),
-            (None, None) => Err(("explicit", "or exponential must be set".to_owned())),
+            (None, None) => Err(ArgumentError::new("explicit", "or exponential must be set")),
             _ => Ok(()),
         }
     }
@@ -271,7 +271,7 @@ pub struct Exponential {
 impl Exponential {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.max_size {
-            0 => Err(("max_size", "must be greater than 0".to_owned())),
+            0 => Err(ArgumentError::new("max_size", "must be greater than 0")),
             _ => Ok(()),
         }
     }
@@ -292,9 +292,9 @@ pub struct Events {
 impl Events {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.enabled && self.dimensions.is_empty() {
-            Err((
+            Err(ArgumentError::new(
                 "enabled",
-                "requires at least one dimension block".to_owned(),
+                "requires at least one dimension block",
             ))
         } else {
             Ok(())
@@ -317,11 +317,11 @@ impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.metrics_flush_interval.is_zero() {
             let why = "must be greater than 0".to_owned();
-            return Err(("metrics_flush_interval", why));
+            return Err(ArgumentError::new("metrics_flush_interval", why));
         }
         if self.resource_metrics_cache_size == 0 {
             let why = "must be greater than 0".to_owned();
-            return Err(("resource_metrics_cache_size", why));
+            return Err(ArgumentError::new("resource_metrics_cache_size", why));
         }
         let events = self.events.iter().flat_map(|events| &events.dimensions);
         for dimensions in [
@@ -333,7 +333,10 @@ impl Arguments {
             let mut names: HashSet<&str> = DEFAULT_DIMENSIONS.into();
             let mut named = dimensions.iter().filter_map(|it| it.name.as_deref());
             if let Some(name) = named.find(|name| !names.insert(name)) {
-                return Err(("dimension", format!("{name:?} is duplicated")));
+                return Err(ArgumentError::new(
+                    "dimension",
+                    format!("{name:?} is duplicated"),
+                ));
             }
         }
         Ok(())

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Otlp, Refusal, Staged},
-    graph::{self, ComponentContext, ConsumerHandle, Health},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health},
     ledger::Outcome,
     telemetry::SHOWN,
 };
@@ -99,7 +99,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             printer: Arc::new(Printer::new(&arguments, ctx.id().clone())?),
             ctx,
@@ -183,11 +183,11 @@ impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.use_internal_logger && !self.output_paths.is_empty() {
             let reason = "can only be set with use_internal_logger = false";
-            return Err(("output_paths", reason.to_owned()));
+            return Err(ArgumentError::new("output_paths", reason));
         }
         self.level()
             .map(|_| ())
-            .map_err(|reason| ("verbosity", reason))
+            .map_err(|reason| ArgumentError::new("verbosity", reason))
     }
 }
 

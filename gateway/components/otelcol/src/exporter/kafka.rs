@@ -16,13 +16,13 @@ mod messages;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use common::{
-    ArgumentError,
+    ArgumentError, ArgumentWarning,
     kafka::{IDLE_TIMEOUT, check_brokers},
 };
 use engine::{
     batch::{Codec, Consumer, offload},
     delivery::{Destination, Request, SendFuture, Sender, Settings, Verdict, admit},
-    graph::{self, ComponentContext, ConsumerHandle},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle},
     net::tls::ClientTls,
 };
 use kafka::{
@@ -237,7 +237,7 @@ impl RecordPartitioner {
             0 | 1 => Ok(()),
             _ => {
                 let why = "is mutually exclusive with least_backup and sticky_key; set only one";
-                Err(("round_robin", why.to_owned()))
+                Err(ArgumentError::new("round_robin", why))
             }
         }
     }
@@ -266,7 +266,7 @@ impl Producer {
                     "{other:?} is not supported; use \"none\", \"gzip\", \"snappy\", \"lz4\" \
                      or \"zstd\""
                 );
-                return Err(("compression", why));
+                return Err(ArgumentError::new("compression", why));
             }
         };
         let level = self.compression_params.as_ref().map(|params| params.level);
@@ -279,7 +279,7 @@ impl Producer {
         let level = match level {
             Some(level) if !levels.contains(&level) => {
                 let why = format!("does not support level {level}");
-                return Err(("compression", why));
+                return Err(ArgumentError::new("compression", why));
             }
             level => level.and_then(|level| i32::try_from(level).ok()),
         };
@@ -291,17 +291,17 @@ impl Producer {
             0 => Ok(Acks::None),
             1 => Ok(Acks::Leader),
             -1 => Ok(Acks::All),
-            _ => Err(("required_acks", "must be 0, 1 or -1".to_owned())),
+            _ => Err(ArgumentError::new("required_acks", "must be 0, 1 or -1")),
         }
     }
 }
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        check_brokers(&self.brokers).map_err(|why| ("brokers", why))?;
+        check_brokers(&self.brokers).map_err(|why| ArgumentError::new("brokers", why))?;
         let exclusive = |one: bool, other: bool, name, why: &str| {
             if one && other {
-                Err((name, why.to_owned()))
+                Err(ArgumentError::new(name, why))
             } else {
                 Ok(())
             }
@@ -313,7 +313,9 @@ impl Arguments {
             "and partition_logs_by_resource_attributes are mutually exclusive; set only one",
         )?;
         for signal in [Signal::Logs, Signal::Metrics, Signal::Traces] {
-            let route = self.route(signal).map_err(|why| (name(signal), why))?;
+            let route = self
+                .route(signal)
+                .map_err(|why| ArgumentError::new(name(signal), why))?;
             exclusive(
                 !route.key_from_metadata.is_empty(),
                 route.partition.is_some(),
@@ -322,12 +324,12 @@ impl Arguments {
                  partition_* argument",
             )?;
         }
-        let producer = |(argument, why): ArgumentError| ("producer", format!("{argument} {why}"));
+        let producer = |error: ArgumentError| ArgumentError::new("producer", error);
         self.producer.method().map_err(producer)?;
         self.producer.acks().map(drop).map_err(producer)
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut found = Vec::new();
         if self.producer.required_acks == 0 {
             let why =
@@ -377,8 +379,8 @@ impl Arguments {
     }
 
     /// Creates the producer and returns it with its TLS configuration.
-    fn writer(&self) -> Result<(Writer, Option<Arc<ClientTls>>), String> {
-        let wrong = |(argument, why): ArgumentError| format!("producer.{argument} {why}");
+    fn writer(&self) -> Result<(Writer, Option<Arc<ClientTls>>), ComponentError> {
+        let wrong = |error: ArgumentError| format!("producer.{error}");
         let access = access(
             &self.brokers,
             &self.client_id,
@@ -437,7 +439,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let signals = [Signal::Logs, Signal::Metrics, Signal::Traces];
         let mut routes = Vec::with_capacity(signals.len());
         for signal in signals {
@@ -484,7 +486,7 @@ impl graph::Component for Component {
         Some(self.sender.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let unsent = Unsent {
             ctx: &self.ctx,
             to: &*self.sender,

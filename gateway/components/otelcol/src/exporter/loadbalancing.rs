@@ -45,7 +45,7 @@ use engine::{
         Staged,
     },
     delivery::{Family, Intake, Pauses, Sender, batch_of},
-    graph::{self, ComponentContext, ConsumerHandle, Health},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health},
     ledger::Outcome,
 };
 use futures::future::{join_all, try_join_all};
@@ -192,7 +192,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let component = Self {
             ctx,
             arguments,
@@ -217,7 +217,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (sender, backends) = watch::channel(BTreeSet::new());
         let mut has_failed = false;
         let found = |found: Result<BTreeSet<String>, String>| match found {
@@ -249,16 +249,16 @@ impl graph::Component for Component {
         let delivery = async {
             tokio::select! {
                 ended = self.arguments.resolver.follow(found) => ended,
-                ended = self.follow(backends, &stop) => ended,
+                ended = self.follow(backends, &stop) => Ok(ended?),
             }
         };
-        Ok(unsent.beside(delivery).await?)
+        unsent.beside(delivery).await
     }
 }
 
 impl Component {
     /// Creates the sender for a backend.
-    fn sender(&self, backend: &str) -> Result<Sender, String> {
+    fn sender(&self, backend: &str) -> Result<Sender, ComponentError> {
         let otlp_settings = &self.arguments.protocol.otlp;
         let exporter = otlp_settings.to(backend, &self.arguments.debug_metrics);
         let (settings, destination) = exporter.delivery()?;

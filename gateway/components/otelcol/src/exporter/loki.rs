@@ -30,7 +30,7 @@ use engine::{
         Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, MemoryBudget, Payload, Refusal,
         RefusalKind, Reservation, Signal, Staged,
     },
-    graph::{self, ComponentContext, ConsumerHandle, Fanout},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle, Fanout},
 };
 use prometheus_client::metrics::counter::Counter;
 use protos::otlp::{
@@ -78,7 +78,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let metric = |name, help| counter(&ctx, name, help);
         Ok(Self {
             outputs: fanout(&arguments.forward_to).of(&ctx),

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use engine::{
     batch::{Codec, Consumer, Metadata},
     delivery::{Destination, Request, SendFuture, Sender, Settings, Verdict, admit, classify},
-    graph::{self, ComponentContext, ConsumerHandle},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle},
     net::{
         dial,
         grpc_client::{Call, Channel, Fault},
@@ -143,7 +143,7 @@ impl Arguments {
     ///
     /// # Errors
     /// Returns a message that names the invalid argument.
-    pub fn delivery(&self) -> Result<(Settings, Backend), String> {
+    pub fn delivery(&self) -> Result<(Settings, Backend), ComponentError> {
         let backend = Backend::new(self)?;
         let settings = Settings {
             queue: self.sending_queue.settings(),
@@ -178,7 +178,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let left_in = arguments.sending_queue.left_in();
         let (settings, backend) = arguments.delivery()?;
         admit(&ctx, &backend)?;
@@ -200,7 +200,7 @@ impl graph::Component for Component {
         Some(self.sender.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let unsent = Unsent {
             ctx: &self.ctx,
             to: &*self.sender,
@@ -247,7 +247,7 @@ impl Backend {
     ///
     /// # Errors
     /// Returns a message that names the invalid argument.
-    pub fn new(arguments: &Arguments) -> Result<Self, String> {
+    pub fn new(arguments: &Arguments) -> Result<Self, ComponentError> {
         Self::to(&arguments.client, limit(arguments.timeout))
     }
 
@@ -255,7 +255,7 @@ impl Backend {
     ///
     /// # Errors
     /// As [`Backend::new`].
-    pub fn to(client: &Client, timeout: Duration) -> Result<Self, String> {
+    pub fn to(client: &Client, timeout: Duration) -> Result<Self, ComponentError> {
         let endpoint = client.endpoint.as_str();
         let client = &client.connection;
         let place = if endpoint.is_empty() {

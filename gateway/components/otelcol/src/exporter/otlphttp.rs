@@ -17,7 +17,7 @@ use common::blocks::user;
 use engine::{
     batch::{Codec, Consumer, Frame, offload},
     delivery::{Destination, Request, SendFuture, Sender, Settings, Verdict, admit, classify},
-    graph::{self, ComponentContext, ConsumerHandle},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle, ErrorContext},
     net::{
         client::{self, USER_AGENT},
         dial,
@@ -187,7 +187,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let left_in = arguments.sending_queue.left_in();
         let backend = Backend::new(&arguments)?;
         admit(&ctx, &backend)?;
@@ -218,7 +218,7 @@ impl graph::Component for Component {
         Some(self.sender.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let unsent = Unsent {
             ctx: &self.ctx,
             to: &*self.sender,
@@ -259,7 +259,7 @@ impl Backend {
     ///
     /// # Errors
     /// Returns a message that names the invalid argument.
-    pub fn new(arguments: &Arguments) -> Result<Self, String> {
+    pub fn new(arguments: &Arguments) -> Result<Self, ComponentError> {
         let block = &arguments.client;
         let urls = urls(arguments)?;
         let known: Vec<&Uri> = urls.iter().flatten().collect();
@@ -411,7 +411,11 @@ impl BodyFormat {
 }
 
 impl Client {
-    fn settings(&self, urls: &[&Uri], headers: &HeaderMap) -> Result<client::Settings, String> {
+    fn settings(
+        &self,
+        urls: &[&Uri],
+        headers: &HeaderMap,
+    ) -> Result<client::Settings, ComponentError> {
         let is_encrypted = urls.iter().any(|url| url.scheme_str() == Some("https"));
         let wants_http2 = self.force_attempt_http2 && !headers.contains_key(header::HOST);
         let protocols: &[&str] = if wants_http2 {
@@ -421,7 +425,7 @@ impl Client {
         };
         let proxy = match self.proxy_url.as_str() {
             "" => Proxy::from_environment(),
-            url => Proxy::explicit(url).map_err(|error| format!("client: {error}"))?,
+            url => Proxy::explicit(url).context("client")?,
         };
         // The proxy may use TLS even if no backend does.
         let needs_tls = is_encrypted || self.proxy_url.starts_with("https:");

@@ -32,7 +32,7 @@ use engine::{
         Batch, ConsumeFuture, Consumer, Otlp, Payload, Prometheus, Refusal, RefusalKind, Signal,
         Staged,
     },
-    graph::{self, ComponentContext, Fanout},
+    graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use prometheus_client::metrics::counter::Counter;
 use protos::prometheus::from_otlp::{Converted, Converter, Dropped, OUTPUT_BYTES_MAX, Options};
@@ -90,7 +90,7 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.gc_frequency.is_zero() {
-            Err(("gc_frequency", "must be greater than 0".to_owned()))
+            Err(ArgumentError::new("gc_frequency", "must be greater than 0"))
         } else {
             Ok(())
         }
@@ -135,7 +135,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             options: arguments.options(),
             outputs: fanout(&arguments.forward_to).of(&ctx),
@@ -160,7 +160,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),

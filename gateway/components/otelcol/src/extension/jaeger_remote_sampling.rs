@@ -27,7 +27,7 @@ use bytes::Bytes;
 use common::ArgumentError;
 use engine::{
     batch::{MemoryBudget, Refusal},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{
         Address,
         answer::{Answer, plain, refuse},
@@ -111,7 +111,7 @@ impl Arguments {
 impl Http {
     fn check(&self) -> Result<(), ArgumentError> {
         let address = Address::new("tcp", &self.endpoint).map(drop);
-        address.map_err(|error| ("endpoint", error))
+        address.map_err(|error| ArgumentError::new("endpoint", error))
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
@@ -123,7 +123,7 @@ impl Http {
 impl Grpc {
     fn check(&self) -> Result<(), ArgumentError> {
         let address = self.settings.address(&self.endpoint).map(drop);
-        address.map_err(|error| ("endpoint", error))
+        address.map_err(|error| ArgumentError::new("endpoint", error))
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
@@ -147,16 +147,16 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Validate certificates and auth handlers now, so that a bad reload is rejected.
         arguments.source.remote()?;
         if let Some(http) = &arguments.http {
             let tried = http.settings.server().and_then(|_| http.handler());
-            tried.map_err(|error| format!("http: {error}"))?;
+            tried.context("http")?;
         }
         if let Some(grpc) = &arguments.grpc {
             let tried = grpc.settings.server().and_then(|_| grpc.identification());
-            tried.map_err(|error| format!("grpc: {error}"))?;
+            tried.context("grpc")?;
         }
         Ok(Self { arguments, ctx })
     }
@@ -165,7 +165,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let source = &self.arguments.source;
         let provider = match source.remote()? {
             Some(remote) => StrategyProvider::Remote(Box::new(remote)),
@@ -185,7 +185,7 @@ impl graph::Component for Component {
             )
         };
         tokio::select! {
-            served = serve => Ok(served.map(drop)?),
+            served = serve => served.map(drop),
             () = follow => Ok(()),
         }
     }
@@ -211,7 +211,7 @@ impl Component {
         &self,
         provider: Arc<StrategyProvider>,
         stop: CancellationToken,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         let Some(http) = &self.arguments.http else {
             return Ok(());
         };
@@ -231,7 +231,7 @@ impl Component {
         &self,
         provider: Arc<StrategyProvider>,
         stop: CancellationToken,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         let Some(grpc) = &self.arguments.grpc else {
             return Ok(());
         };
@@ -250,7 +250,7 @@ impl Component {
 }
 
 impl Http {
-    fn handler(&self) -> Result<HttpHandler, String> {
+    fn handler(&self) -> Result<HttpHandler, ComponentError> {
         let cors = self.settings.cors.as_ref().map(|cors| cors.rules());
         Ok(HttpHandler {
             identification: Identification::new(self.settings.auth.as_ref(), false, None)?,
@@ -260,8 +260,12 @@ impl Http {
 }
 
 impl Grpc {
-    fn identification(&self) -> Result<Identification, String> {
-        Identification::new(self.settings.auth.as_ref(), false, None)
+    fn identification(&self) -> Result<Identification, ComponentError> {
+        Ok(Identification::new(
+            self.settings.auth.as_ref(),
+            false,
+            None,
+        )?)
     }
 }
 

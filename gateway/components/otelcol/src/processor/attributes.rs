@@ -144,12 +144,11 @@ pub struct Editor {
 }
 
 impl Editor {
-    fn compile(arguments: &Arguments) -> Result<Self, String> {
-        let wrong = |(argument, reason): (&str, String)| format!("{argument} {reason}");
+    fn compile(arguments: &Arguments) -> Result<Self, ArgumentError> {
         let actions = arguments.actions.iter().map(ActionBlock::compile);
         Ok(Self {
-            actions: actions.collect::<Result<_, _>>().map_err(wrong)?,
-            selections: arguments.selections().map_err(wrong)?,
+            actions: actions.collect::<Result<_, _>>()?,
+            selections: arguments.selections()?,
         })
     }
 

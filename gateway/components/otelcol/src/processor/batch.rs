@@ -32,7 +32,7 @@ use std::{
 use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Merging, Metadata, Refusal, RefusalKind},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 
 use super::super::{ConsumerHandle, DebugMetrics, Output, output::Outputs};
@@ -78,7 +78,7 @@ impl Arguments {
                 "must not be less than send_batch_size = {}",
                 self.send_batch_size
             );
-            return Err(("send_batch_max_size", reason));
+            return Err(ArgumentError::new("send_batch_max_size", reason));
         }
         let mut seen = HashSet::new();
         match self
@@ -86,7 +86,10 @@ impl Arguments {
             .iter()
             .find(|key| !seen.insert(key.to_ascii_lowercase()))
         {
-            Some(twice) => Err(("metadata_keys", format!("contains {twice:?} twice"))),
+            Some(twice) => Err(ArgumentError::new(
+                "metadata_keys",
+                format!("contains {twice:?} twice"),
+            )),
             None => Ok(()),
         }
     }
@@ -121,7 +124,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let merging = Merging {
             items: arguments.send_batch_size.into(),
             items_max: arguments.max_size().into(),
@@ -242,7 +245,7 @@ mod tests {
             send_batch_max_size: Some(9),
             ..good.clone()
         };
-        assert_eq!(small.check().unwrap_err().0, "send_batch_max_size");
+        assert_eq!(small.check().unwrap_err().argument, "send_batch_max_size");
         for (size, max) in [(10, 3000), (10_000, 10_000)] {
             let large = Arguments {
                 send_batch_size: size,
@@ -256,6 +259,6 @@ mod tests {
             metadata_keys: twice,
             ..good
         };
-        assert_eq!(twice.check().unwrap_err().0, "metadata_keys");
+        assert_eq!(twice.check().unwrap_err().argument, "metadata_keys");
     }
 }

@@ -28,7 +28,7 @@ use bytes::Bytes;
 use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use protos::{Deltas, First, Metric, MetricKind, totals};
 use tokio_util::sync::CancellationToken;
@@ -117,12 +117,15 @@ impl MetricFilter {
             (None, _) => {
                 let reason = "must be set together with metrics: strict for names, regexp for regular \
                      expressions";
-                Err(("match_type", reason.to_owned()))
+                Err(ArgumentError::new("match_type", reason))
             }
-            (Some(_), []) => Err(("metrics", "must be set together with match_type".to_owned())),
+            (Some(_), []) => Err(ArgumentError::new(
+                "metrics",
+                "must be set together with match_type",
+            )),
             (Some(by), metrics) => {
                 let names = StringMatcher::new(by, metrics);
-                let wrong = |error| ("metrics", format!("is invalid: {error}"));
+                let wrong = |error| ArgumentError::new("metrics", format!("is invalid: {error}"));
                 names.map(Some).map_err(wrong)
             }
         }
@@ -137,13 +140,12 @@ struct MetricMatcher {
 }
 
 impl MetricMatcher {
-    fn new(filter: Option<&MetricFilter>) -> Result<Self, String> {
+    fn new(filter: Option<&MetricFilter>) -> Result<Self, ArgumentError> {
         let Some(filter) = filter else {
             return Ok(Self::default());
         };
-        let names = filter.names();
         Ok(Self {
-            names: names.map_err(|(name, reason)| format!("{name} {reason}"))?,
+            names: filter.names()?,
             types: filter.metric_types.clone(),
         })
     }
@@ -193,7 +195,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs: Outputs = arguments.output.outputs(&ctx);
         Ok(Self::new(&arguments, ctx, Arc::new(outputs))?)
     }
@@ -208,7 +210,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let age = Some(self.max_staleness).filter(|age| !age.is_zero());
         let journals = self.state.journals.merge(&self.ctx, age, stop.clone());
         let sweep = async {
@@ -233,7 +235,7 @@ impl Component {
         arguments: &Arguments,
         ctx: ComponentContext,
         output: Arc<dyn Consumer>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ArgumentError> {
         let include = MetricMatcher::new(arguments.include.as_ref())?;
         let exclude = MetricMatcher::new(arguments.exclude.as_ref())?;
         Ok(Self {

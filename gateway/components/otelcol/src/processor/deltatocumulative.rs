@@ -24,7 +24,7 @@ use std::{sync::Arc, time::Duration};
 use common::{ArgumentError, clock};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use protos::Totals;
 use tokio_util::sync::CancellationToken;
@@ -56,7 +56,7 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.max_stale.is_zero() {
-            Err(("max_stale", "must be greater than 0".to_owned()))
+            Err(ArgumentError::new("max_stale", "must be greater than 0"))
         } else {
             Ok(())
         }
@@ -84,7 +84,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs: Outputs = arguments.output.outputs(&ctx);
         Ok(Self::new(&arguments, ctx, Arc::new(outputs)))
     }
@@ -99,7 +99,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.tenants.sweep(self.max_stale, stop).await;
         Ok(())
     }

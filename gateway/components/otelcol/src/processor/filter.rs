@@ -217,7 +217,7 @@ impl Arguments {
             Some((name, _)) => {
                 let reason = "cannot be combined with trace_conditions, metric_conditions or \
                      log_conditions; move its conditions there";
-                Err((name, reason.to_owned()))
+                Err(ArgumentError::new(name, reason))
             }
             None => Ok(()),
         }

@@ -33,7 +33,7 @@ use engine::{
         Staged,
     },
     delivery::{Backlog, Intake, body_of},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use protos::{Latest, Metric, MetricKind, Signal, count_items, edit::edit, split_bytes};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
@@ -85,7 +85,7 @@ pub struct Passthrough {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.interval.is_zero() {
-            Err(("interval", "must be greater than 0".to_owned()))
+            Err(ArgumentError::new("interval", "must be greater than 0"))
         } else {
             Ok(())
         }
@@ -152,7 +152,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs: Outputs = arguments.output.outputs(&ctx);
         Ok(Self::new(&arguments, ctx, Arc::new(outputs)))
     }
@@ -167,7 +167,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let work = |key, queue| Worker::run(self.shared.clone(), key, queue, stop.clone());
         Ok(self.backlog.run(stop.clone(), work).await?)
     }

@@ -224,7 +224,7 @@ impl Processor for Pods {
             Err(_) => State::Waiting,
             Ok(()) => State::Ended,
         });
-        Ok(ended?)
+        ended
     }
 }
 
@@ -249,7 +249,7 @@ impl Pods {
     }
 
     /// Watches the cluster and reports health until cancelled.
-    async fn watch_cluster(&self) -> Result<(), String> {
+    async fn watch_cluster(&self) -> Result<(), ComponentError> {
         let watch_scope = self
             .arguments
             .filter

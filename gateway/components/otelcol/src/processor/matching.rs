@@ -81,12 +81,12 @@ pub(super) struct AttributeBlock {
 impl AttributeBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.key.is_empty() {
-            return Err(("key", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("key", "must not be empty"));
         }
         match &self.value {
             Some(value) if encode(value).is_none() => {
                 let reason = "must be a string, a number or a boolean";
-                Err(("value", reason.to_owned()))
+                Err(ArgumentError::new("value", reason))
             }
             _ => Ok(()),
         }
@@ -181,8 +181,9 @@ impl Selection {
     ) -> Result<Self, ArgumentError> {
         let compile = |name, block: Option<&MatchBlock>| match block {
             None => Ok(None),
-            Some(block) => Matcher::new(signal, block)
-                .map_err(|error| (name, format!("cannot be applied to {signal}: {error}"))),
+            Some(block) => Matcher::new(signal, block).map_err(|error| {
+                ArgumentError::new(name, format!("cannot be applied to {signal}: {error}"))
+            }),
         };
         Ok(Self {
             include: compile("include", include)?,

@@ -27,7 +27,7 @@ use std::{sync::Arc, time::Duration};
 use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, RefusalKind},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use syntax::ByteSize;
 
@@ -79,7 +79,7 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        let refuse = |field, reason: &str| Err((field, reason.to_owned()));
+        let refuse = |field, reason: &str| Err(ArgumentError::new(field, reason));
         if self.check_interval.is_zero() {
             return refuse("check_interval", "must be greater than 0");
         }
@@ -131,7 +131,10 @@ impl Arguments {
         ] {
             if ceiling < floor {
                 let hard = name.replace("soft", "hard");
-                return Err((name, format!("must not be less than {hard}")));
+                return Err(ArgumentError::new(
+                    name,
+                    format!("must not be less than {hard}"),
+                ));
             }
         }
         for (floor, ceiling, name) in [
@@ -148,7 +151,10 @@ impl Arguments {
         ] {
             if !ceiling.is_zero() && ceiling < floor {
                 let min = name.replace("max", "min");
-                return Err((name, format!("must not be less than {min}")));
+                return Err(ArgumentError::new(
+                    name,
+                    format!("must not be less than {min}"),
+                ));
             }
         }
         Ok(())
@@ -187,7 +193,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs = arguments.output.outputs(&ctx);
         Ok(Self {
             ctx,
@@ -278,21 +284,21 @@ mod tests {
             (arguments(0, 0, (80, 0)), "spike_limit_percentage"),
             (arguments(0, 0, (80, 80)), "spike_limit_percentage"),
         ] {
-            let refused = arguments.check().err().map_or("", |(field, _)| field);
+            let refused = arguments.check().err().map_or("", |error| error.argument);
             assert_eq!(refused, field, "{arguments:?}");
         }
         let never = Arguments {
             check_interval: Duration::ZERO,
             ..arguments(10 * mib, 0, (0, 0))
         };
-        assert_eq!(never.check().unwrap_err().0, "check_interval");
+        assert_eq!(never.check().unwrap_err().argument, "check_interval");
         let below = Duration::from_secs(1);
         let soft = Arguments {
             max_gc_interval_when_soft_limited: below,
             ..arguments(10 * mib, 0, (0, 0))
         };
         assert_eq!(
-            soft.check().unwrap_err().0,
+            soft.check().unwrap_err().argument,
             "max_gc_interval_when_soft_limited"
         );
     }

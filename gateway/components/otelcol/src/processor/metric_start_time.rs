@@ -26,7 +26,7 @@ use std::{
 use common::{ArgumentError, clock};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     relabel::search,
 };
 use protos::{Begin, Metric, Resource, Scope, Starts, resources};
@@ -80,10 +80,12 @@ pub enum Strategy {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.gc_interval.is_zero() {
-            return Err(("gc_interval", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new("gc_interval", "must be greater than 0"));
         }
         let pattern = search(&self.start_time_metric_regex).map(drop);
-        pattern.map_err(|error| ("start_time_metric_regex", format!("is invalid: {error}")))
+        pattern.map_err(|error| {
+            ArgumentError::new("start_time_metric_regex", format!("is invalid: {error}"))
+        })
     }
 }
 
@@ -113,7 +115,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs: Outputs = arguments.output.outputs(&ctx);
         Ok(Self::new(&arguments, ctx, Arc::new(outputs))?)
     }
@@ -128,7 +130,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.tenants.sweep(self.gc_interval, stop).await;
         Ok(())
     }

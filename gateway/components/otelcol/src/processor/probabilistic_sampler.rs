@@ -129,16 +129,22 @@ impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         let share = f64::from(self.sampling_percentage) / 100.0;
         if !share.is_finite() || share < 0.0 {
-            return Err(("sampling_percentage", "must not be negative".to_owned()));
+            return Err(ArgumentError::new(
+                "sampling_percentage",
+                "must not be negative",
+            ));
         }
         if share > 0.0 && share < PROBABILITY_MIN {
             let reason = "is too small to encode in 14 hexadecimal digits";
-            return Err(("sampling_percentage", reason.to_owned()));
+            return Err(ArgumentError::new("sampling_percentage", reason));
         }
         if (1..=DIGITS).contains(&self.sampling_precision) {
             Ok(())
         } else {
-            Err(("sampling_precision", "must be between 1 and 14".to_owned()))
+            Err(ArgumentError::new(
+                "sampling_precision",
+                "must be between 1 and 14",
+            ))
         }
     }
 }

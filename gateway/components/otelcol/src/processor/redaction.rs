@@ -146,8 +146,7 @@ impl Processor for Redactor {
     }
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
-        let rules = Rules::new(&arguments);
-        let rules = rules.map_err(|(argument, reason)| format!("{argument} {reason}"))?;
+        let rules = Rules::new(&arguments)?;
         Ok(Self {
             rules: Arc::new(rules),
         })

@@ -145,7 +145,7 @@ pub enum Detector {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.detectors.is_empty() {
-            return Err(("detectors", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("detectors", "must not be empty"));
         }
         Ok(())
     }

@@ -127,7 +127,7 @@ impl ToAttributes {
     fn check(&self) -> Result<(), ArgumentError> {
         self.patterns()
             .map(drop)
-            .map_err(|reason| ("rules", reason))
+            .map_err(|reason| ArgumentError::new("rules", reason))
     }
 
     fn patterns(&self) -> Result<Vec<Regex>, String> {
@@ -138,9 +138,12 @@ impl ToAttributes {
 }
 
 impl StatusBlock {
-    fn check(&self) -> Result<(), (&'static str, &'static str)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.code != Code::Error && !self.description.is_empty() {
-            Err(("description", "is allowed only with the code Error"))
+            Err(ArgumentError::new(
+                "description",
+                "is allowed only with the code Error",
+            ))
         } else {
             Ok(())
         }
@@ -170,7 +173,7 @@ impl Arguments {
         if !has_name && self.status.is_none() {
             let reason =
                 "or status must specify a change: from_attributes, to_attributes or a code";
-            return Err(("name", reason.to_owned()));
+            return Err(ArgumentError::new("name", reason));
         }
         self.selection().map(drop)
     }
@@ -200,7 +203,7 @@ impl Processor for Editor {
     }
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
-        Ok(Self::compile(arguments)?)
+        Self::compile(arguments)
     }
 
     fn exports(&self, input: Arc<Port>) -> Exports {
@@ -241,9 +244,8 @@ pub struct Editor {
 }
 
 impl Editor {
-    fn compile(arguments: Arguments) -> Result<Self, String> {
-        let wrong = |(argument, reason): (&str, String)| format!("{argument} {reason}");
-        let selection = arguments.selection().map_err(wrong)?;
+    fn compile(arguments: Arguments) -> Result<Self, ComponentError> {
+        let selection = arguments.selection()?;
         let name = arguments.name.unwrap_or_default();
         let rules = name.to_attributes.as_ref().map(ToAttributes::patterns);
         let is = |flag: fn(&ToAttributes) -> bool| name.to_attributes.as_ref().is_some_and(flag);

@@ -51,7 +51,7 @@ use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
     delivery::{Backlog, Intake},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use protos::Signal;
 use tokio_util::sync::CancellationToken;
@@ -135,7 +135,7 @@ const NOT_SAMPLED_CACHE: &str = "non_sampled_cache_size";
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        let refuse = |argument, why: &str| Err((argument, why.to_owned()));
+        let refuse = |argument, why: &str| Err(ArgumentError::new(argument, why));
         if self.decision_wait < Duration::from_millis(1) {
             return refuse("decision_wait", "must be greater than 0");
         }
@@ -147,7 +147,7 @@ impl Arguments {
             let why = format!(
                 "has the unknown key {key}, expected {SAMPLED_CACHE} or {NOT_SAMPLED_CACHE}"
             );
-            return Err(("decision_cache", why));
+            return Err(ArgumentError::new("decision_cache", why));
         }
         Ok(())
     }
@@ -220,7 +220,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs = arguments.output.outputs(&ctx);
         Ok(Self::new(&arguments, ctx, Arc::new(outputs))?)
     }
@@ -235,7 +235,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         // A failed run may have left a stale count.
         self.common.open.store(0, Ordering::Relaxed);
         self.common.tenants.store(0, Ordering::Relaxed);

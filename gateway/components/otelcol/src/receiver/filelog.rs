@@ -32,7 +32,7 @@ use std::{
 };
 
 use common::{
-    clock,
+    ArgumentError, clock,
     files::{FilePositions, Glob, Logs, Search, Source, StartPosition, TailContext},
     outlet::Outlet,
     positions::Position,
@@ -40,7 +40,7 @@ use common::{
 use engine::{
     batch::Labels,
     discovery::Target,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError, ErrorContext},
     relabel::search,
 };
 use order::OrderingCriteria;
@@ -198,10 +198,10 @@ pub struct Header {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if let Err((place, why)) = pipeline(&self.operators) {
             let why = format!("is invalid: operator {}: {why}", place + 1);
-            return Err(("operators", why));
+            return Err(ArgumentError::new("operators", why));
         }
         let is_below = |number: i64, least: i64| number < least;
         let from_end = self.start_at == StartAt::End;
@@ -234,7 +234,7 @@ impl Arguments {
             ),
         ];
         if let Some((name, _, why)) = wrong.into_iter().find(|(_, is_wrong, _)| *is_wrong) {
-            return Err((name, why.to_owned()));
+            return Err(ArgumentError::new(name, why));
         }
         Settings::new(self).map(drop)
     }
@@ -267,10 +267,13 @@ struct Settings {
 }
 
 impl Settings {
-    fn new(arguments: &Arguments) -> Result<Self, (&'static str, String)> {
+    fn new(arguments: &Arguments) -> Result<Self, ArgumentError> {
         let bytes_max = usize::try_from(arguments.max_log_size.bytes()).unwrap_or(usize::MAX);
         if bytes_max == 0 {
-            return Err(("max_log_size", "must be greater than zero".to_owned()));
+            return Err(ArgumentError::new(
+                "max_log_size",
+                "must be greater than zero",
+            ));
         }
         let split = arguments
             .trimming
@@ -284,24 +287,27 @@ impl Settings {
             search(source).map_err(|error| error.to_string())
         });
         let header = arguments.header.as_ref().map(|header| {
-            let pattern = search(&header.pattern)
-                .map_err(|error| ("header", format!("has an invalid pattern: {error}")))?;
+            let pattern = search(&header.pattern).map_err(|error| {
+                ArgumentError::new("header", format!("has an invalid pattern: {error}"))
+            })?;
             if header.metadata_operators.is_empty() {
-                return Err((
+                return Err(ArgumentError::new(
                     "header",
-                    "requires at least one metadata_operator".to_owned(),
+                    "requires at least one metadata_operator",
                 ));
             }
             let operators = pipeline(&header.metadata_operators).map_err(|(_, why)| {
-                ("header", format!("has an invalid metadata_operator: {why}"))
+                ArgumentError::new("header", format!("has an invalid metadata_operator: {why}"))
             })?;
             Ok((pattern, operators))
         });
         Ok(Self {
-            split: split.map_err(|why| ("multiline", why))?,
-            text: Text::new(&arguments.encoding).map_err(|why| ("encoding", why))?,
-            pipeline: pipeline(&arguments.operators).map_err(|(_, why)| ("operators", why))?,
-            attributes: attributes.map_err(|why| ("attributes", why))?,
+            split: split.map_err(|why| ArgumentError::new("multiline", why))?,
+            text: Text::new(&arguments.encoding)
+                .map_err(|why| ArgumentError::new("encoding", why))?,
+            pipeline: pipeline(&arguments.operators)
+                .map_err(|(_, why)| ArgumentError::new("operators", why))?,
+            attributes: attributes.map_err(|why| ArgumentError::new("attributes", why))?,
             header: header.transpose()?,
             about: arguments.about,
             flush_after: Some(arguments.force_flush_period).filter(|period| !period.is_zero()),
@@ -324,10 +330,10 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         if let Some(storage) = &arguments.storage {
             let storage = storage.storage();
-            storage.map_err(|why| format!("storage cannot be used: {why}"))?;
+            storage.context("storage cannot be used")?;
         }
         Files::found(&arguments)?;
         Ok(Self { arguments, ctx })
@@ -337,7 +343,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (mut search, exclude) = Files::found(&self.arguments)?;
         let order = self.arguments.ordering_criteria.as_ref();
         let order = order.map(OrderingCriteria::order).transpose()?;
@@ -387,7 +393,7 @@ struct Files {
 
 impl Files {
     /// Compiles the include and exclude patterns.
-    fn found(arguments: &Arguments) -> Result<(Search, Vec<Glob>), String> {
+    fn found(arguments: &Arguments) -> Result<(Search, Vec<Glob>), ComponentError> {
         let include = arguments.include.iter();
         let include: Vec<Target> = include
             .map(|pattern| Target::new([("__path__", pattern.as_str())]))
@@ -401,7 +407,7 @@ impl Files {
         Ok((search?, exclude.collect::<Result<_, _>>()?))
     }
 
-    async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let places = FilePositions::open(ctx.services().log(), ctx.id()).await?;
         let first_run = places.first_run(clock::nanoseconds())?;
         let outputs = arguments.output.outputs(ctx);
@@ -411,9 +417,7 @@ impl Files {
         ];
         Ok(Self {
             work: TailContext::new(places, pauses),
-            settings: Arc::new(
-                Settings::new(arguments).map_err(|(name, why)| format!("{name} {why}"))?,
-            ),
+            settings: Arc::new(Settings::new(arguments)?),
             outlet: Outlet::to(ctx, outputs.of(Signal::Logs).clone()),
             compression: arguments.compression,
             known: KnownFiles::left_in(

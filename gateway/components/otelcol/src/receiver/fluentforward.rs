@@ -24,13 +24,13 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use common::{
-    clock,
+    ArgumentError, clock,
     outlet::{Drops, Outlet},
     senders::{self, Reader, Service, Way},
 };
 use engine::{
     batch::{Codec, MemoryBudget, Otlp, Payload},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     net::{Address, listener::has_port, share::Share, tls::Encryption},
 };
 use protos::{
@@ -81,11 +81,11 @@ pub struct Logs {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.address() {
             Address::Tcp(address) if !has_port(&address) => {
                 let why = format!("is {address:?}, but must be host:port or unix://PATH");
-                Err(("endpoint", why))
+                Err(ArgumentError::new("endpoint", why))
             }
             _ => Ok(()),
         }
@@ -115,7 +115,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self { arguments, ctx })
     }
 
@@ -123,7 +123,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (ctx, address) = (&self.ctx, self.arguments.address());
         let output = Output {
             logs: self.arguments.output.logs.clone(),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use engine::{
     batch::{Codec, Refusal, Tenant},
     delivery::Accepted,
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
     net::{
         answer::{Answer, plain},
         body::Pace,
@@ -101,7 +101,7 @@ impl HttpIngest {
         settings: &HttpSettings,
         ctx: &ComponentContext,
         output: &Output,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         let auth = settings.auth.as_ref();
         let identification = Identification::new(auth, settings.include_metadata, None)?;
         Self::new(settings, Admission::new(ctx, output), identification)
@@ -111,7 +111,7 @@ impl HttpIngest {
         settings: &HttpSettings,
         admission: Admission,
         identification: Identification,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         let names = settings.compression_algorithms.iter();
         let names: Vec<&str> = names
             .map(String::as_str)

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use common::ArgumentError;
 use engine::{
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     net::Address,
 };
 use tokio_util::sync::CancellationToken;
@@ -33,9 +34,9 @@ pub(super) trait HttpReceiver:
 }
 
 /// Validates the listen address.
-pub(super) fn check(arguments: &impl HttpReceiver) -> Result<(), (&'static str, String)> {
+pub(super) fn check(arguments: &impl HttpReceiver) -> Result<(), ArgumentError> {
     let address = Address::new("tcp", arguments.endpoint()).map(drop);
-    address.map_err(|error| ("endpoint", error))
+    address.map_err(|error| ArgumentError::new("endpoint", error))
 }
 
 /// The component has no exports.
@@ -53,7 +54,7 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
     type Arguments = A;
     type Exports = Exports;
 
-    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let component = Self { arguments, ctx };
         // Check certificates and auth handlers now, so that an invalid one fails the reload.
         component.arguments.settings().server()?;
@@ -65,7 +66,7 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let listeners = self.ctx.services().listeners();
         let arguments = &self.arguments;
         let server = arguments.settings().server()?;
@@ -78,6 +79,9 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
     }
 }
 
-fn ingest(arguments: &impl HttpReceiver, ctx: &ComponentContext) -> Result<HttpIngest, String> {
+fn ingest(
+    arguments: &impl HttpReceiver,
+    ctx: &ComponentContext,
+) -> Result<HttpIngest, ComponentError> {
     HttpIngest::of(arguments.settings(), ctx, &arguments.output())
 }

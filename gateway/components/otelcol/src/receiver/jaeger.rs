@@ -26,11 +26,12 @@
 
 mod agent;
 
-use std::sync::Arc;
+use std::{fmt::Display, sync::Arc};
 
 use agent::Agent;
+use common::ArgumentError;
 use engine::{
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{
         Address,
         answer::{Answer, plain},
@@ -133,10 +134,10 @@ pub struct Compact {
     settings: agent::Settings,
 }
 
-type ArgumentError = (&'static str, String);
-
-fn check(address: Result<Address, String>) -> Result<(), ArgumentError> {
-    address.map(drop).map_err(|error| ("endpoint", error))
+fn check(address: Result<Address, impl Display>) -> Result<(), ArgumentError> {
+    address
+        .map(drop)
+        .map_err(|error| ArgumentError::new("endpoint", error))
 }
 
 impl Protocols {
@@ -198,20 +199,16 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let component = Self { arguments, ctx };
         // Load certificates and handlers now, so that an invalid one fails the reload.
         let protocols = &component.arguments.protocols;
         if let Some(grpc) = &protocols.grpc {
-            grpc.settings
-                .server()
-                .map_err(|error| format!("grpc: {error}"))?;
+            grpc.settings.server().context("grpc")?;
             component.grpc(&grpc.settings)?;
         }
         if let Some(http) = &protocols.thrift_http {
-            http.settings
-                .server()
-                .map_err(|error| format!("thrift_http: {error}"))?;
+            http.settings.server().context("thrift_http")?;
             component.ingest(&http.settings)?;
         }
         Ok(component)
@@ -221,7 +218,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let Protocols {
             grpc,
             thrift_http,
@@ -252,11 +249,14 @@ impl Component {
         Admission::new(&self.ctx, &self.arguments.output)
     }
 
-    fn identification(auth: Option<&Handler>, include: bool) -> Result<Identification, String> {
-        Identification::new(auth, include, None)
+    fn identification(
+        auth: Option<&Handler>,
+        include: bool,
+    ) -> Result<Identification, ComponentError> {
+        Ok(Identification::new(auth, include, None)?)
     }
 
-    fn grpc(&self, settings: &GrpcSettings) -> Result<GrpcService, String> {
+    fn grpc(&self, settings: &GrpcSettings) -> Result<GrpcService, ComponentError> {
         let identification =
             Self::identification(settings.auth.as_ref(), settings.include_metadata)?;
         let post_spans = grpc::Method {
@@ -273,11 +273,15 @@ impl Component {
         ))
     }
 
-    fn ingest(&self, settings: &HttpSettings) -> Result<HttpIngest, String> {
+    fn ingest(&self, settings: &HttpSettings) -> Result<HttpIngest, ComponentError> {
         HttpIngest::of(settings, &self.ctx, &self.arguments.output)
     }
 
-    async fn serve_grpc(&self, grpc: Option<&Grpc>, stop: CancellationToken) -> Result<(), String> {
+    async fn serve_grpc(
+        &self,
+        grpc: Option<&Grpc>,
+        stop: CancellationToken,
+    ) -> Result<(), ComponentError> {
         let Some(Grpc { endpoint, settings }) = grpc else {
             return Ok(());
         };
@@ -292,7 +296,7 @@ impl Component {
         &self,
         http: Option<&ThriftHttp>,
         stop: CancellationToken,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         let Some(ThriftHttp {
             endpoint, settings, ..
         }) = http

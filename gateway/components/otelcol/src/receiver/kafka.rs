@@ -36,11 +36,14 @@ use std::{
     time::Duration,
 };
 
-use common::kafka::{Access, IDLE_TIMEOUT, check_brokers, keep_reading, wanted};
+use common::{
+    ArgumentError,
+    kafka::{Access, IDLE_TIMEOUT, check_brokers, keep_reading, wanted},
+};
 use encoding::Encoding;
 use engine::{
     batch::{self, Codec, RefusalKind, Tenant},
-    graph::{self, ComponentContext, Health},
+    graph::{self, ComponentContext, ComponentError, Health},
 };
 use futures::future::{join_all, try_join_all};
 use group::{PerRecord, RecordGroup};
@@ -283,8 +286,6 @@ pub struct MessageMarking {
     include_unsuccessful: bool,
 }
 
-type ArgumentError = (&'static str, String);
-
 /// Each signal, with its block name and default topic.
 const SIGNALS: [(Signal, &str, &str); 3] = [
     (Signal::Logs, "logs", "otlp_logs"),
@@ -321,25 +322,27 @@ impl TopicsBlock {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        check_brokers(&self.brokers).map_err(|why| ("brokers", why))?;
+        check_brokers(&self.brokers).map_err(|why| ArgumentError::new("brokers", why))?;
         if !self.group_rebalance_strategy.is_empty() && !self.group_rebalance_strategies.is_empty()
         {
             let why = "and group_rebalance_strategies are both set; use only \
                  group_rebalance_strategies";
-            return Err(("group_rebalance_strategy", why.to_owned()));
+            return Err(ArgumentError::new("group_rebalance_strategy", why));
         }
         let strategies = self.strategies();
-        strategies.map_err(|why| ("group_rebalance_strategies", why))?;
-        self.initial().map_err(|why| ("initial_offset", why))?;
+        strategies.map_err(|why| ArgumentError::new("group_rebalance_strategies", why))?;
+        self.initial()
+            .map_err(|why| ArgumentError::new("initial_offset", why))?;
         if self.heartbeat_interval.is_zero() || self.heartbeat_interval >= self.session_timeout {
             let why = "must be greater than zero and below session_timeout";
-            return Err(("heartbeat_interval", why.to_owned()));
+            return Err(ArgumentError::new("heartbeat_interval", why));
         }
         for (signal, name, default_topic) in SIGNALS {
             let block = self.block(signal);
             let wanted = block.wanted(self.default_topic(default_topic));
-            wanted.map_err(|why| (name, why))?;
-            Encoding::named(signal, &block.encoding).map_err(|why| (name, why))?;
+            wanted.map_err(|why| ArgumentError::new(name, why))?;
+            Encoding::named(signal, &block.encoding)
+                .map_err(|why| ArgumentError::new(name, why))?;
         }
         Ok(())
     }
@@ -389,7 +392,7 @@ impl Arguments {
         }
     }
 
-    fn access(&self) -> Result<Access, String> {
+    fn access(&self) -> Result<Access, ComponentError> {
         access(
             &self.brokers,
             &self.client_id,
@@ -448,7 +451,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
         arguments.access()?;
         Ok(Self { arguments, ctx })
@@ -458,7 +461,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let read = || {
             let (component, stop) = (self.clone(), stop.clone());
             async move { component.read(&stop).await }
@@ -470,7 +473,7 @@ impl graph::Component for Component {
 
 impl Component {
     /// Consumes all signals until one of them fails.
-    async fn read(&self, stop: &CancellationToken) -> Result<(), String> {
+    async fn read(&self, stop: &CancellationToken) -> Result<(), ComponentError> {
         let cluster = self.arguments.access()?.cluster();
         let admission = Arc::new(Admission::new(&self.ctx, &self.arguments.output));
         let all = stop.child_token();

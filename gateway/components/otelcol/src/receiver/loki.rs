@@ -26,7 +26,7 @@ use common::{
 };
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, Otlp, Payload, Stream},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     net::share::Share,
 };
 use protos::{
@@ -65,7 +65,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs = arguments.output.outputs(&ctx);
         Ok(Self { ctx, outputs })
     }

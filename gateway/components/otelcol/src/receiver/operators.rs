@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use common::charset::Charset;
+use common::{ArgumentError, charset::Charset};
 use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE, X_USER_DEFINED};
 use engine::{
     batch::{Otlp, Payload},
@@ -60,19 +60,21 @@ pub(super) struct RetryOnFailure {
 }
 
 impl Multiline {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match [&self.line_start_pattern, &self.line_end_pattern].map(|one| one.is_empty()) {
-            [true, true] => Err((
+            [true, true] => Err(ArgumentError::new(
                 "line_start_pattern",
-                "or line_end_pattern must be set".to_owned(),
+                "or line_end_pattern must be set",
             )),
-            [false, false] => Err((
+            [false, false] => Err(ArgumentError::new(
                 "line_end_pattern",
-                "cannot be set together with line_start_pattern".to_owned(),
+                "cannot be set together with line_start_pattern",
             )),
             [is_end, _] => {
                 let name = ["line_start_pattern", "line_end_pattern"][usize::from(is_end)];
-                self.boundary().map(drop).map_err(|why| (name, why))
+                self.boundary()
+                    .map(drop)
+                    .map_err(|why| ArgumentError::new(name, why))
             }
         }
     }

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use engine::{
     delivery::Intake,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{Address, Listener, Listeners, Server},
 };
 use protos::Signal;
@@ -76,7 +76,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let component = Self { arguments, ctx };
         // Check certificates, handlers and header names now, so that an invalid one fails the
         // reload.
@@ -89,7 +89,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let listeners = self.ctx.services().listeners();
         let sharing = self.sharing(&self.outputs()).map(Arc::new);
         let tier = self.ctx.services().tier();
@@ -119,7 +119,7 @@ type Ready<S> = (Address, Server, S);
 async fn open<S>(
     listeners: &Listeners,
     ready: Option<Ready<S>>,
-) -> Result<Option<(Listener, Server, S)>, String> {
+) -> Result<Option<(Listener, Server, S)>, ComponentError> {
     let Some((address, server, service)) = ready else {
         return Ok(None);
     };
@@ -127,14 +127,12 @@ async fn open<S>(
 }
 
 impl Component {
-    fn grpc(&self) -> Result<Option<Ready<GrpcService>>, String> {
+    fn grpc(&self) -> Result<Option<Ready<GrpcService>>, ComponentError> {
         let Some(grpc) = &self.arguments.grpc else {
             return Ok(None);
         };
         let settings = &grpc.settings;
-        let server = settings
-            .server()
-            .map_err(|error| format!("grpc: {error}"))?;
+        let server = settings.server().context("grpc")?;
         let identification =
             self.identification(settings.auth.as_ref(), settings.include_metadata)?;
         let methods = METHODS.map(|(path, signal)| Method {
@@ -146,16 +144,15 @@ impl Component {
         Ok(Some((grpc.address()?, server, service)))
     }
 
-    fn http(&self) -> Result<Option<Ready<HttpService>>, String> {
+    fn http(&self) -> Result<Option<Ready<HttpService>>, ComponentError> {
         let Some(http) = &self.arguments.http else {
             return Ok(None);
         };
         let settings = &http.settings;
-        let wrong = |error| format!("http: {error}");
-        let server = settings.server().map_err(wrong)?;
+        let server = settings.server().context("http")?;
         let identification =
             self.identification(settings.auth.as_ref(), settings.include_metadata)?;
-        let ingest = HttpIngest::new(settings, self.admission(), identification).map_err(wrong)?;
+        let ingest = HttpIngest::new(settings, self.admission(), identification).context("http")?;
         Ok(Some((
             http.address()?,
             server,
@@ -189,8 +186,12 @@ impl Component {
         &self,
         auth: Option<&Handler>,
         include_metadata: bool,
-    ) -> Result<Identification, String> {
+    ) -> Result<Identification, ComponentError> {
         let tenant = self.arguments.tenant.as_ref().map(Tenant::name);
-        Identification::new(auth, include_metadata, tenant.transpose()?)
+        Ok(Identification::new(
+            auth,
+            include_metadata,
+            tenant.transpose()?,
+        )?)
     }
 }

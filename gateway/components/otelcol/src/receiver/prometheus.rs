@@ -22,7 +22,7 @@ use std::sync::Arc;
 use common::receivers::prometheus::{MetricsReceiver, ReceiverExports};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Otlp, Payload, Refusal, Staged},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use protos::{
     Signal,
@@ -53,7 +53,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs = arguments.output.outputs(&ctx);
         Ok(Self { ctx, outputs })
     }

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use common::ArgumentError;
 use engine::{
     batch::Codec,
+    graph::ComponentError,
     net::{
         Address, Server,
         cors::Cors as CorsRules,
@@ -24,8 +26,6 @@ const HTTP_BODY_SIZE: u64 = 20 << 20;
 /// The limit on a decompressed body, as recommended by the OTLP specification. A larger wire limit
 /// raises it.
 const PLAIN_SIZE: u64 = 64 << 20;
-
-type ArgumentError = (&'static str, String);
 
 /// Arguments common to gRPC servers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -179,8 +179,8 @@ pub struct Cors {
 
 impl GrpcSettings {
     /// Returns the listen address.
-    pub fn address(&self, endpoint: &str) -> Result<Address, String> {
-        Address::new(&self.transport, endpoint)
+    pub fn address(&self, endpoint: &str) -> Result<Address, ComponentError> {
+        Ok(Address::new(&self.transport, endpoint)?)
     }
 
     /// Maximum message size on the wire, in bytes.
@@ -229,7 +229,7 @@ impl GrpcSettings {
     ///
     /// # Errors
     /// If the TLS settings are invalid.
-    pub fn server(&self) -> Result<Server, String> {
+    pub fn server(&self) -> Result<Server, ComponentError> {
         let versions = Versions::Http2;
         let tls = self
             .tls
@@ -247,7 +247,7 @@ impl GrpcSettings {
 impl HttpSettings {
     fn check(&self) -> Result<(), ArgumentError> {
         let codecs = self.codecs().map(drop);
-        codecs.map_err(|error| ("compression_algorithms", error))
+        codecs.map_err(|error| ArgumentError::new("compression_algorithms", error))
     }
 
     /// Returns the accepted compression codecs.
@@ -290,7 +290,7 @@ impl HttpSettings {
     ///
     /// # Errors
     /// If the TLS settings are invalid.
-    pub fn server(&self) -> Result<Server, String> {
+    pub fn server(&self) -> Result<Server, ComponentError> {
         let versions = Versions::All;
         let tls = self
             .tls
@@ -307,23 +307,23 @@ impl HttpSettings {
 
 impl Cors {
     fn check(&self) -> Result<(), String> {
-        self.rules().map(|_| ())
+        self.rules().map(drop).map_err(|error| error.to_string())
     }
 
     /// Compiles the CORS rules.
-    pub fn rules(&self) -> Result<CorsRules, String> {
+    pub fn rules(&self) -> Result<CorsRules, ComponentError> {
         let Self {
             allowed_origins,
             allowed_headers,
             exposed_headers,
             max_age,
         } = self;
-        CorsRules::new(
+        Ok(CorsRules::new(
             allowed_origins,
             allowed_headers,
             exposed_headers,
             (*max_age).into(),
-        )
+        )?)
     }
 }
 

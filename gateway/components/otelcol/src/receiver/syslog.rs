@@ -26,9 +26,9 @@
 
 use std::sync::Arc;
 
-use common::senders;
+use common::{ArgumentError, senders};
 use engine::{
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     net::{Address, tls::Encryption},
 };
 use futures::future::join;
@@ -193,35 +193,37 @@ pub struct Lines {
 }
 
 impl Tcp {
-    fn check(&self) -> Result<(), (&'static str, String)> {
-        check_address(&self.listen_address).map_err(|why| ("listen_address", why))?;
-        check_log_size(self.max_log_size).map_err(|why| ("max_log_size", why))?;
+    fn check(&self) -> Result<(), ArgumentError> {
+        check_address(&self.listen_address)
+            .map_err(|why| ArgumentError::new("listen_address", why))?;
+        check_log_size(self.max_log_size).map_err(|why| ArgumentError::new("max_log_size", why))?;
         self.lines.check()
     }
 }
 
 impl Udp {
-    fn check(&self) -> Result<(), (&'static str, String)> {
-        check_address(&self.listen_address).map_err(|why| ("listen_address", why))?;
+    fn check(&self) -> Result<(), ArgumentError> {
+        check_address(&self.listen_address)
+            .map_err(|why| ArgumentError::new("listen_address", why))?;
         self.lines.check()
     }
 }
 
 impl Lines {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let text = Text::new(&self.encoding).map(drop);
-        text.map_err(|why| ("encoding", why))
+        text.map_err(|why| ArgumentError::new("encoding", why))
     }
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.tcp.is_none() && self.udp.is_none() {
             let why = "or udp must be configured";
-            return Err(("tcp", why.to_owned()));
+            return Err(ArgumentError::new("tcp", why));
         }
         let operators = self.operators().map(drop);
-        operators.map_err(|why| ("protocol", format!("is invalid: {why}")))
+        operators.map_err(|why| ArgumentError::new("protocol", format!("is invalid: {why}")))
     }
 
     /// Builds the syslog parser.
@@ -300,7 +302,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
         let tls = arguments.tcp.as_ref().and_then(|tcp| tcp.tls.as_ref());
         encryption(tls)?;
@@ -311,7 +313,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (arguments, ctx) = (&self.arguments, &self.ctx);
         let open = async |address| ctx.services().listeners().open(&address).await;
         let tcp = match &arguments.tcp {

@@ -21,9 +21,9 @@
 
 use std::sync::Arc;
 
-use common::senders;
+use common::{ArgumentError, senders};
 use engine::{
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     net::{Address, listener::has_port, tls::Encryption},
 };
 use syntax::ByteSize;
@@ -97,17 +97,18 @@ pub(super) fn check_address(address: &str) -> Result<(), String> {
 }
 
 /// Loads the TLS settings.
-pub(super) fn encryption(tls: Option<&ServerTlsBlock>) -> Result<Encryption, String> {
+pub(super) fn encryption(tls: Option<&ServerTlsBlock>) -> Result<Encryption, ComponentError> {
     let tls = tls.map(|tls| tls.server_with_alpn(&[])).transpose()?;
     Ok(tls.into())
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
-        check_address(&self.listen_address).map_err(|why| ("listen_address", why))?;
-        check_log_size(self.max_log_size).map_err(|why| ("max_log_size", why))?;
+    fn check(&self) -> Result<(), ArgumentError> {
+        check_address(&self.listen_address)
+            .map_err(|why| ArgumentError::new("listen_address", why))?;
+        check_log_size(self.max_log_size).map_err(|why| ArgumentError::new("max_log_size", why))?;
         let text = Text::new(&self.encoding).map(drop);
-        text.map_err(|why| ("encoding", why))
+        text.map_err(|why| ArgumentError::new("encoding", why))
     }
 
     fn settings(&self) -> Result<Settings, String> {
@@ -137,7 +138,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
         encryption(arguments.tls.as_ref())?;
         arguments.settings()?;
@@ -148,7 +149,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (arguments, ctx) = (&self.arguments, &self.ctx);
         let address = Address::Tcp(arguments.listen_address.clone());
         let (settings, encryption) = (arguments.settings()?, encryption(arguments.tls.as_ref())?);

@@ -21,7 +21,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use common::ArgumentError;
-use engine::graph::{self, ComponentContext};
+use engine::graph::{self, ComponentContext, ComponentError};
 
 use super::super::{
     DebugMetrics,
@@ -95,9 +95,9 @@ impl Arguments {
         if permissions.is_some_and(|bits| bits <= 0o777) {
             Ok(())
         } else {
-            Err((
+            Err(ArgumentError::new(
                 "directory_permissions",
-                "must be an octal number such as \"0750\"".to_owned(),
+                "must be an octal number such as \"0750\"",
             ))
         }
     }
@@ -106,12 +106,15 @@ impl Arguments {
 impl Compaction {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.max_transaction_size < 0 {
-            return Err(("max_transaction_size", "must not be negative".to_owned()));
+            return Err(ArgumentError::new(
+                "max_transaction_size",
+                "must not be negative",
+            ));
         }
         if self.on_rebound && self.check_interval.is_zero() {
-            return Err((
+            return Err(ArgumentError::new(
                 "check_interval",
-                "must be greater than 0 if on_rebound is set".to_owned(),
+                "must be greater than 0 if on_rebound is set",
             ));
         }
         Ok(())
@@ -128,7 +131,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let directory = arguments
             .directory
             .filter(|directory| !directory.is_empty());

@@ -17,7 +17,7 @@ use common::positions::Positions;
 use engine::{
     batch::{Batch, Consumer, Context, Otlp, Payload, RefusalKind},
     delivery::Intake,
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
 };
 use prost::Message;
 use protos::{Budget, Signal};
@@ -95,7 +95,7 @@ impl Unsent<'_> {
     async fn queues(&self, signal: Signal, paths: &[PathBuf]) {
         for path in paths {
             if let Err(why) = self.queue(signal, path).await {
-                self.log_failure(path, &why);
+                self.log_failure(path, &why.to_string());
             }
         }
     }
@@ -105,7 +105,7 @@ impl Unsent<'_> {
         tracing::error!(%component, "failed to import the queue in {path}: {why}");
     }
 
-    async fn queue(&self, signal: Signal, path: &Path) -> Result<(), String> {
+    async fn queue(&self, signal: Signal, path: &Path) -> Result<(), ComponentError> {
         let Some(queue) = self.open(path).await.map_err(|error| error.to_string())? else {
             return Ok(());
         };

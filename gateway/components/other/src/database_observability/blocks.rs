@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use collectors::observability::Provider;
-
-/// An argument name and its error message.
-pub(super) type Wrong = (&'static str, String);
+use common::{ArgumentError, ArgumentWarning};
 
 /// The cloud provider that hosts the database. Set at most one block.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
@@ -53,20 +51,20 @@ pub(super) struct Gcp {
 }
 
 impl CloudProvider {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let blocks = [self.aws.is_some(), self.azure.is_some(), self.gcp.is_some()];
         match blocks.into_iter().filter(|is_there| *is_there).count() {
             0 | 1 => Ok(()),
             _ => {
                 let why = "cannot be combined with another cloud provider";
                 let second = if self.gcp.is_some() { "gcp" } else { "azure" };
-                Err((second, why.to_owned()))
+                Err(ArgumentError::new(second, why))
             }
         }
     }
 
     /// An unparsable value is only a warning: it adds no labels, and monitoring continues.
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let none = self.provider().is_none();
         let unread = [
             (
@@ -126,7 +124,7 @@ impl Choice<'_> {
     }
 
     /// Warns about unknown collector names.
-    pub(super) fn warnings(&self) -> Vec<Wrong> {
+    pub(super) fn warnings(&self) -> Vec<ArgumentWarning> {
         let lists = [
             ("enable_collectors", self.enabled),
             ("disable_collectors", self.disabled),
@@ -145,22 +143,22 @@ impl Choice<'_> {
 }
 
 /// Checks that a collection interval is positive.
-pub(super) fn check_interval(interval: Duration) -> Result<(), Wrong> {
+pub(super) fn check_interval(interval: Duration) -> Result<(), ArgumentError> {
     if interval.is_zero() {
-        Err(("collect_interval", "must be above zero".to_owned()))
+        Err(ArgumentError::new("collect_interval", "must be above zero"))
     } else {
         Ok(())
     }
 }
 
 /// Checks that a ratio is in the range (0, 1].
-pub(super) fn check_ratio(ratio: f64) -> Result<(), Wrong> {
+pub(super) fn check_ratio(ratio: f64) -> Result<(), ArgumentError> {
     if ratio > 0.0 && ratio <= 1.0 {
         Ok(())
     } else {
-        Err((
+        Err(ArgumentError::new(
             "per_collect_ratio",
-            "must be above 0, and 1 at most".to_owned(),
+            "must be above 0, and 1 at most",
         ))
     }
 }

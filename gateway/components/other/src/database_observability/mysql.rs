@@ -62,17 +62,17 @@ use collectors::{
         mysql::{ObservedServer, Options, Plans, Samples},
     },
 };
-use common::{receivers::loki::LogsReceiver, sharding::Clustering};
+use common::{ArgumentError, ArgumentWarning, receivers::loki::LogsReceiver, sharding::Clustering};
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use prometheus::exporter::mysql as exporter;
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    blocks::{Choice, CloudProvider, Wrong, check_interval, check_ratio},
+    blocks::{Choice, CloudProvider, check_interval, check_ratio},
     watch::{Database, Watch},
 };
 
@@ -289,61 +289,61 @@ pub struct HealthCheck {
 }
 
 impl DatabaseInstance {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         source(&self.data_source_name).map(drop)
     }
 }
 
 impl SetupConsumers {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_interval(self.collect_interval)
     }
 }
 
 impl SetupActors {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_interval(self.collect_interval)
     }
 }
 
 impl QueryDetails {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_interval(self.collect_interval)
     }
 }
 
 impl SchemaDetails {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_interval(self.collect_interval)
     }
 }
 
 impl ExplainPlans {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_interval(self.collect_interval)?;
         check_ratio(self.per_collect_ratio)
     }
 }
 
 impl Locks {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_interval(self.collect_interval)
     }
 }
 
 impl QuerySamples {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.setup_consumers_check_interval.is_zero() {
-            Err((
+            Err(ArgumentError::new(
                 "setup_consumers_check_interval",
-                "must be above zero".to_owned(),
+                "must be above zero",
             ))
         } else {
             check_interval(self.collect_interval)
         }
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let (statement, wait) = (self.sample_min_duration, self.wait_event_min_duration);
         let why = "is above sample_min_duration: queries with a duration between the two are \
              reported without wait events";
@@ -354,25 +354,25 @@ impl QuerySamples {
 }
 
 impl HealthCheck {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_interval(self.collect_interval)
     }
 }
 
-fn source(name: &Secret) -> Result<Source, Wrong> {
-    Source::parse(name.expose()).map_err(|why| ("data_source_name", why))
+fn source(name: &Secret) -> Result<Source, ArgumentError> {
+    Source::parse(name.expose()).map_err(|why| ArgumentError::new("data_source_name", why))
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.databases.is_empty() {
             if self.data_source_name.expose().is_empty() {
                 let why = "must be set unless there is a database_instance block";
-                return Err(("data_source_name", why.to_owned()));
+                return Err(ArgumentError::new("data_source_name", why));
             }
             if self.prometheus_exporter.is_some() && !self.targets.is_empty() {
                 let why = "and the block prometheus_exporter are mutually exclusive: metrics come from one exporter";
-                return Err(("targets", why.to_owned()));
+                return Err(ArgumentError::new("targets", why));
             }
             return source(&self.data_source_name).map(drop);
         }
@@ -386,7 +386,7 @@ impl Arguments {
         ];
         if let Some((name, _)) = alone.into_iter().find(|(_, is_set)| *is_set) {
             let why = "cannot be combined with database_instance blocks";
-            return Err((name, why.to_owned()));
+            return Err(ArgumentError::new(name, why));
         }
         let (mut names, mut instances) = (BTreeSet::new(), BTreeSet::new());
         for database in &self.databases {
@@ -395,13 +395,13 @@ impl Arguments {
                 source(&database.data_source_name)?.instance(),
             );
             if !names.insert(name) {
-                return Err((
+                return Err(ArgumentError::new(
                     "database_instance",
                     format!("has the duplicate label {name:?}"),
                 ));
             }
             if !instances.insert(instance.clone()) {
-                return Err((
+                return Err(ArgumentError::new(
                     "database_instance",
                     format!("{name:?} uses the same server as another block: {instance}"),
                 ));
@@ -410,7 +410,7 @@ impl Arguments {
         Ok(())
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut found = self.choice().warnings();
         let changes = [
             (
@@ -526,10 +526,10 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let mut databases = Vec::new();
         for (name, secret, provider) in arguments.servers() {
-            let source = source(secret).map_err(|(name, why)| format!("{name} {why}"))?;
+            let source = source(secret)?;
             let exporter = match arguments.prometheus_exporter.clone() {
                 _ if !arguments.targets.is_empty() => None,
                 Some(exporter) => Some(exporter.of(source.clone())),
@@ -562,7 +562,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let publish = || self.watch.ctx().publish(&graph::Component::exports(&*self));
         self.watch.run(&stop, publish).await;
         Ok(())

@@ -58,11 +58,11 @@ use collectors::{
     },
     postgres::Source,
 };
-use common::receivers::loki::LogsReceiver;
+use common::{ArgumentError, ArgumentWarning, receivers::loki::LogsReceiver};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Staged},
     discovery::Target,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     ledger::Outcome,
 };
 use prometheus::exporter::postgres as exporter;
@@ -70,7 +70,7 @@ use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    blocks::{Choice, CloudProvider, Wrong, check_interval, check_ratio},
+    blocks::{Choice, CloudProvider, check_interval, check_ratio},
     watch::{Database, Watch},
 };
 
@@ -220,11 +220,11 @@ pub struct Logs {
 }
 
 impl QuerySamples {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_interval(self.collect_interval)
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let why = "is deprecated: set it outside of query_samples".to_owned();
         let is_set = self.exclude_current_user.is_some();
         is_set
@@ -235,40 +235,40 @@ impl QuerySamples {
 }
 
 impl QueryDetails {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_interval(self.collect_interval)
     }
 }
 
 impl SchemaDetails {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_interval(self.collect_interval)
     }
 }
 
 impl ExplainPlans {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_interval(self.collect_interval)?;
         check_ratio(self.per_collect_ratio)
     }
 }
 
 impl HealthCheck {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_interval(self.collect_interval)
     }
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.prometheus_exporter.is_some() && !self.targets.is_empty() {
             let why = "and the block prometheus_exporter are mutually exclusive: metrics come from one exporter";
-            return Err(("targets", why.to_owned()));
+            return Err(ArgumentError::new("targets", why));
         }
         self.source().map(drop)
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut found = self.choice().warnings();
         let exporter = self.prometheus_exporter.as_ref();
         if exporter.is_some_and(exporter::Arguments::has_source) {
@@ -279,9 +279,9 @@ impl Arguments {
         found
     }
 
-    fn source(&self) -> Result<Source, Wrong> {
+    fn source(&self) -> Result<Source, ArgumentError> {
         let source = Source::parse(self.data_source_name.expose());
-        source.map_err(|why| ("data_source_name", why))
+        source.map_err(|why| ArgumentError::new("data_source_name", why))
     }
 
     fn choice(&self) -> Choice<'_> {
@@ -345,10 +345,8 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
-        let source = arguments
-            .source()
-            .map_err(|(name, why)| format!("{name} {why}"))?;
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let source = arguments.source()?;
         let options = arguments.options(source.clone());
         let excluded = &arguments.exclude_databases;
         let exporter = match arguments.prometheus_exporter {
@@ -381,7 +379,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let publish = || self.watch.ctx().publish(&graph::Component::exports(&*self));
         self.watch.run(&stop, publish).await;
         Ok(())

@@ -39,6 +39,7 @@ use std::{
 
 use bytes::Bytes;
 use common::{
+    ArgumentError,
     blocks::http_server::{HttpServer, Receiver},
     bucket::Bucket,
     entrance::PushIngest,
@@ -48,7 +49,7 @@ use common::{
 };
 use engine::{
     batch::{self, Batch, Context, Entry, Labels, Loki, Otlp, Refusal, Signal},
-    graph::{self, ComponentContext, Fanout},
+    graph::{self, ComponentContext, ComponentError, Fanout},
     net::{
         answer::{Answer, only_post, plain, refuse},
         cors::Cors,
@@ -189,16 +190,21 @@ pub struct Output {
 }
 
 impl Server {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let cors = self.cors().map(drop);
-        cors.map_err(|error| ("cors_allowed_origins", error))
+        cors.map_err(|error| ArgumentError::new("cors_allowed_origins", error))
     }
 
-    fn cors(&self) -> Result<Cors, String> {
+    fn cors(&self) -> Result<Cors, ComponentError> {
         let headers = HEADERS.map(str::to_owned);
         // The SDK honours Retry-After only if CORS exposes the header.
         let exposed = ["retry-after".to_owned()];
-        Cors::new(&self.cors_allowed_origins, &headers, &exposed, 0)
+        Ok(Cors::new(
+            &self.cors_allowed_origins,
+            &headers,
+            &exposed,
+            0,
+        )?)
     }
 
     fn http(&self) -> HttpServer {
@@ -232,7 +238,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         arguments.server.http().address()?;
         Ok(Self { arguments, ctx })
     }
@@ -241,7 +247,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         for path in self
             .arguments
             .sourcemaps
@@ -253,7 +259,7 @@ impl graph::Component for Component {
         }
         let http = self.arguments.server.http();
         let service = Service::new(&self.arguments, &http, &self.ctx)?;
-        Ok(http.serve(&self.ctx, service, stop).await?)
+        http.serve(&self.ctx, service, stop).await
     }
 }
 
@@ -282,7 +288,7 @@ impl Service {
         arguments: &Arguments,
         http: &HttpServer,
         ctx: &ComponentContext,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         let Output { logs, traces } = &arguments.output;
         let tenant = otlp::Tenant {
             header: "X-Scope-OrgID".to_owned(),

@@ -8,8 +8,11 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use common::watch::{Detector, Watch};
-use engine::graph::{self, ComponentContext, Module};
+use common::{
+    ArgumentError,
+    watch::{Detector, Watch},
+};
+use engine::graph::{self, ComponentContext, ComponentError, Module};
 use tokio_util::sync::CancellationToken;
 
 use super::Held;
@@ -31,9 +34,9 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.poll_frequency.is_zero() {
-            return Err(("poll_frequency", "must be above zero".to_owned()));
+            return Err(ArgumentError::new("poll_frequency", "must be above zero"));
         }
         Ok(())
     }
@@ -77,7 +80,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Module;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let held = Held::new(ctx);
         Ok(Self { arguments, held })
     }
@@ -86,7 +89,7 @@ impl graph::Component for Component {
         self.held.module()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let Arguments {
             detector,
             poll_frequency,
@@ -104,13 +107,13 @@ impl graph::Component for Component {
 }
 
 impl graph::Import for Component {
-    fn read(arguments: &Arguments, _: &str) -> Option<Result<Module, graph::ComponentError>> {
+    fn read(arguments: &Arguments, _: &str) -> Option<Result<Module, ComponentError>> {
         Some(arguments.module().map_err(Into::into))
     }
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), graph::ComponentError> {
+    async fn fetch(&self) -> Result<(), ComponentError> {
         self.held.replace(self.read().await?);
         Ok(())
     }

@@ -23,7 +23,8 @@ use std::{
     time::Duration,
 };
 
-use engine::graph::{self, ComponentContext, Health, Module};
+use common::ArgumentError;
+use engine::graph::{self, ComponentContext, ComponentError, Health, Module};
 use gix::bstr::ByteSlice;
 use sha2::{Digest, Sha256};
 use syntax::Secret;
@@ -107,36 +108,37 @@ pub struct SshKey {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let revision = self.revision.as_str();
         if SPECIAL.contains(&revision) {
             let why = "cannot be a special Git reference such as HEAD: use a branch, tag or commit";
-            return Err(("revision", why.to_owned()));
+            return Err(ArgumentError::new("revision", why));
         }
         if gix::validate::reference::name_partial(revision.as_bytes().as_bstr()).is_err() {
             let why = format!("is {revision:?}, which is not a valid branch, tag or commit name");
-            return Err(("revision", why));
+            return Err(ArgumentError::new("revision", why));
         }
-        let place = Place::of(&self.repository).map_err(|why| ("repository", why))?;
+        let place =
+            Place::of(&self.repository).map_err(|why| ArgumentError::new("repository", why))?;
         if self.basic_auth.is_some() && !matches!(place, Place::Web(..)) {
             let why = "has no effect unless the repository uses HTTP or HTTPS";
-            return Err(("basic_auth", why.to_owned()));
+            return Err(ArgumentError::new("basic_auth", why));
         }
         if let Some(key) = &self.ssh_key {
             if !matches!(place, Place::Ssh(_)) {
                 let why = "has no effect unless the repository uses SSH";
-                return Err(("ssh_key", why.to_owned()));
+                return Err(ArgumentError::new("ssh_key", why));
             }
             if key.username.starts_with('-') {
-                return Err((
+                return Err(ArgumentError::new(
                     "ssh_key",
-                    "has a username that ssh would interpret as an option".to_owned(),
+                    "has a username that ssh would interpret as an option",
                 ));
             }
         }
         checkout::inside(&self.path)
             .map(drop)
-            .map_err(|why| ("path", why))
+            .map_err(|why| ArgumentError::new("path", why))
     }
 
     /// Returns the repository, with a separate directory under `storage` per revision so that a
@@ -193,7 +195,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Module;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             arguments,
             held: Held::new(ctx),
@@ -205,7 +207,7 @@ impl graph::Component for Component {
         self.held.module()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         if let Some(reason) = self.stale().take() {
             self.held.ctx.report(Health::unhealthy(reason));
         }
@@ -231,13 +233,13 @@ impl graph::Component for Component {
 }
 
 impl graph::Import for Component {
-    fn read(_: &Arguments, _: &str) -> Option<Result<Module, graph::ComponentError>> {
+    fn read(_: &Arguments, _: &str) -> Option<Result<Module, ComponentError>> {
         None
     }
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), graph::ComponentError> {
+    async fn fetch(&self) -> Result<(), ComponentError> {
         let module = match self.pull().await {
             Ok(module) => module,
             Err(reason) => {

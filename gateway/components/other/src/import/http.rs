@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use common::blocks::{http_client::HttpClient, polled_url::PolledUrl};
-use engine::graph::{self, ComponentContext, Module};
+use engine::graph::{self, ComponentContext, ComponentError, Module};
 use syntax::SourceFile;
 use tokio_util::sync::CancellationToken;
 
@@ -37,7 +37,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Module;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             client: HttpClient::new(&arguments.source.client)?,
             arguments,
@@ -49,7 +49,7 @@ impl graph::Component for Component {
         self.held.module()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let mut poll = self.arguments.source.polls();
         loop {
             tokio::select! {
@@ -58,27 +58,27 @@ impl graph::Component for Component {
             }
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                fetched = self.ask() => self.held.take(fetched),
+                fetched = self.ask() => self.held.take(fetched.map_err(|error| error.to_string())),
             }
         }
     }
 }
 
 impl graph::Import for Component {
-    fn read(_: &Arguments, _: &str) -> Option<Result<Module, graph::ComponentError>> {
+    fn read(_: &Arguments, _: &str) -> Option<Result<Module, ComponentError>> {
         None
     }
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), graph::ComponentError> {
+    async fn fetch(&self) -> Result<(), ComponentError> {
         self.held.replace(self.ask().await?);
         Ok(())
     }
 }
 
 impl Component {
-    async fn ask(&self) -> Result<Module, String> {
+    async fn ask(&self) -> Result<Module, ComponentError> {
         let source = &self.arguments.source;
         let body = source.ask(&self.client, ANSWER_BYTES_MAX).await?;
         let url = source.url();

@@ -6,7 +6,7 @@
 //! }
 //! ```
 
-use engine::graph::{self, ComponentContext, Module};
+use engine::graph::{self, ComponentContext, ComponentError, Module};
 use syntax::{OptionalSecret, SourceFile};
 
 use super::Held;
@@ -39,7 +39,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Module;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let held = Held::new(ctx);
         held.replace(arguments.module(held.ctx.id()));
         Ok(Self { held })
@@ -51,13 +51,13 @@ impl graph::Component for Component {
 }
 
 impl graph::Import for Component {
-    fn read(arguments: &Arguments, name: &str) -> Option<Result<Module, graph::ComponentError>> {
+    fn read(arguments: &Arguments, name: &str) -> Option<Result<Module, ComponentError>> {
         Some(Ok(arguments.module(name)))
     }
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), graph::ComponentError> {
+    async fn fetch(&self) -> Result<(), ComponentError> {
         Ok(())
     }
 }

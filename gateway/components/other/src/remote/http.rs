@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use common::blocks::{http_client::HttpClient, polled_url::PolledUrl};
-use engine::graph::{self, ComponentContext};
+use engine::graph::{self, ComponentContext, ComponentError};
 use syntax::OptionalSecret;
 use tokio_util::sync::CancellationToken;
 
@@ -51,7 +51,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             client: HttpClient::new(&arguments.source.client)?,
             arguments,
@@ -70,7 +70,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (polls, exports) = (self.arguments.source.polls(), || self.exports());
         let follow = self.content.follow(polls, &stop, || self.ask(), exports);
         follow.await;
@@ -79,14 +79,14 @@ impl graph::Component for Component {
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), graph::ComponentError> {
+    async fn fetch(&self) -> Result<(), ComponentError> {
         self.content.set(self.ask().await?);
         Ok(())
     }
 }
 
 impl Component {
-    async fn ask(&self) -> Result<String, String> {
+    async fn ask(&self) -> Result<String, ComponentError> {
         let source = &self.arguments.source;
         let body = source.ask(&self.client, CONTENT_BYTES_MAX).await?;
         let text = std::str::from_utf8(&body);

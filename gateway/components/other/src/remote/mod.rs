@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use engine::graph::{ComponentContext, Health};
+use engine::graph::{ComponentContext, ComponentError, Health};
 use tokio::time::Interval;
 use tokio_util::sync::CancellationToken;
 
@@ -41,7 +41,7 @@ impl<T: Clone + Default + PartialEq> Kept<T> {
     }
 
     /// Fetches on every tick and publishes changes. The previous value is kept if a fetch fails.
-    async fn follow<F: Future<Output = Result<T, String>>, E: syntax::Exports>(
+    async fn follow<F: Future<Output = Result<T, ComponentError>>, E: syntax::Exports>(
         &self,
         mut polls: Interval,
         stop: &CancellationToken,

@@ -23,13 +23,14 @@ use std::{
 };
 
 use common::{
+    ArgumentError,
     blocks::{
         http_client::{HttpClient, HttpClientArguments, TlsConfig, url},
         polled_url::polls,
     },
     sigv4::Signer,
 };
-use engine::graph::{self, ComponentContext};
+use engine::graph::{self, ComponentContext, ComponentError};
 use http::{StatusCode, Uri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use syntax::{OptionalSecret, Secret};
@@ -106,27 +107,32 @@ pub struct ClientBlock {
     use_path_style: bool,
 }
 
-type Wrong = (&'static str, String);
-
 impl ClientBlock {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let secret = self.secret.as_ref().map_or("", Secret::expose);
         if self.key.is_empty() != secret.is_empty() {
-            return Err(("key", "and secret must both be set, or neither".to_owned()));
+            return Err(ArgumentError::new(
+                "key",
+                "and secret must both be set, or neither",
+            ));
         }
         match self.endpoint.as_str() {
             "" => Ok(()),
-            endpoint => url(endpoint).map(drop).map_err(|why| ("endpoint", why)),
+            endpoint => url(endpoint)
+                .map(drop)
+                .map_err(|why| ArgumentError::new("endpoint", why)),
         }
     }
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.poll_frequency <= POLL_MIN {
-            return Err(("poll_frequency", "must be above 30s".to_owned()));
+            return Err(ArgumentError::new("poll_frequency", "must be above 30s"));
         }
-        self.place().map(drop).map_err(|why| ("path", why))
+        self.place()
+            .map(drop)
+            .map_err(|why| ArgumentError::new("path", why))
     }
 
     /// Splits the path into bucket and object key.
@@ -158,7 +164,7 @@ impl Arguments {
     }
 
     /// The URL of the object.
-    fn url(&self, region: &str) -> Result<Uri, String> {
+    fn url(&self, region: &str) -> Result<Uri, ComponentError> {
         let (bucket, file) = self.place()?;
         let file = utf8_percent_encode(file, PATH);
         let client = self.client.as_ref();
@@ -178,7 +184,7 @@ impl Arguments {
             }
             _ => format!("{endpoint}/{bucket}/{file}"),
         };
-        url(&address)
+        Ok(url(&address)?)
     }
 }
 
@@ -206,7 +212,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let signer = arguments.signer()?;
         let is_any = arguments.client.as_ref();
         let tls_config = TlsConfig {
@@ -240,7 +246,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let mut polls = polls(self.arguments.poll_frequency);
         if !self.is_there.load(Ordering::Relaxed) {
             polls.reset_immediately();
@@ -253,7 +259,7 @@ impl graph::Component for Component {
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), graph::ComponentError> {
+    async fn fetch(&self) -> Result<(), ComponentError> {
         // Startup does not fail if the storage is unavailable.
         if let Ok(content) = self.ask().await {
             self.content.set(content);
@@ -264,7 +270,7 @@ impl graph::Fetch for Component {
 }
 
 impl Component {
-    async fn ask(&self) -> Result<String, String> {
+    async fn ask(&self) -> Result<String, ComponentError> {
         let headers = self.signer.sign_get(&self.url).await?;
         let asked = self
             .client
@@ -273,14 +279,10 @@ impl Component {
         let (path, status) = (&self.arguments.path, answer.status());
         if status != StatusCode::OK {
             let said = String::from_utf8_lossy(answer.body());
-            return Err(format!(
-                "{path}: {} returned {status}{}",
-                self.url,
-                why(&said)
-            ));
+            return Err(format!("{path}: {} returned {status}{}", self.url, why(&said)).into());
         }
         let text = String::from_utf8(answer.into_body().to_vec());
-        text.map_err(|_| format!("{path} is not valid UTF-8"))
+        Ok(text.map_err(|_| format!("{path} is not valid UTF-8"))?)
     }
 }
 
@@ -304,7 +306,10 @@ mod tests {
 
     fn address(text: &str) -> Result<String, String> {
         let arguments = decode::<Arguments>(text)?;
-        arguments.url("eu-west-1").map(|url| url.to_string())
+        arguments
+            .url("eu-west-1")
+            .map(|url| url.to_string())
+            .map_err(|error| error.to_string())
     }
 
     #[test]

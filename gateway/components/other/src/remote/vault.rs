@@ -21,11 +21,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use auth::Auth;
 use bytes::Bytes;
-use common::blocks::{
-    http_client::{HttpClient, HttpClientArguments, TlsConfig, url},
-    polled_url::polls,
+use common::{
+    ArgumentError,
+    blocks::{
+        http_client::{HttpClient, HttpClientArguments, TlsConfig, url},
+        polled_url::polls,
+    },
 };
-use engine::graph::{self, ComponentContext};
+use engine::graph::{self, ComponentContext, ComponentError};
 use http::{HeaderName, HeaderValue, Method, Request, Response, Uri};
 use serde_json::Value as Json;
 use syntax::Secret;
@@ -95,9 +98,9 @@ pub struct Exports {
 type Data = BTreeMap<String, Secret>;
 
 impl ClientOptions {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.timeout.is_zero() {
-            Err(("timeout", "must be above zero".to_owned()))
+            Err(ArgumentError::new("timeout", "must be above zero"))
         } else {
             Ok(())
         }
@@ -105,13 +108,19 @@ impl ClientOptions {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.auth.len() != 1 {
             let count = self.auth.len();
-            return Err(("server", format!("needs one auth block, and has {count}")));
+            return Err(ArgumentError::new(
+                "server",
+                format!("needs one auth block, and has {count}"),
+            ));
         }
-        self.place().map_err(|why| ("path", why))?;
-        url(&self.server).map(drop).map_err(|why| ("server", why))
+        self.place()
+            .map_err(|why| ArgumentError::new("path", why))?;
+        url(&self.server)
+            .map(drop)
+            .map_err(|why| ArgumentError::new("server", why))
     }
 
     /// The path of the secret in the server's API.
@@ -139,7 +148,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let authorities = std::env::var("VAULT_CACERT").unwrap_or_default();
         let tls = TlsConfig {
             ca_file: authorities,
@@ -161,7 +170,7 @@ impl graph::Component for Component {
         Exports { data }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let frequency = self.arguments.reread_frequency;
         if frequency.is_zero() {
             stop.cancelled().await;
@@ -176,7 +185,7 @@ impl graph::Component for Component {
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), graph::ComponentError> {
+    async fn fetch(&self) -> Result<(), ComponentError> {
         self.data.set(self.read().await?);
         Ok(())
     }
@@ -184,7 +193,7 @@ impl graph::Fetch for Component {
 
 impl Component {
     /// Logs in and reads the secret.
-    async fn read(&self) -> Result<Data, String> {
+    async fn read(&self) -> Result<Data, ComponentError> {
         let mut token = Secret::default();
         for auth in &self.arguments.auth {
             token = auth.token(self).await?;
@@ -194,7 +203,8 @@ impl Component {
         let Some(data) = answer["data"]["data"].as_object() else {
             return Err(format!(
                 "{place} has no data: check that the secrets engine is KV version 2"
-            ));
+            )
+            .into());
         };
         let text = |(name, value): (&String, &Json)| match value.as_str() {
             Some(value) => Some((name.clone(), Secret::new(value))),
@@ -229,7 +239,7 @@ impl Component {
                     format!("{path} returned {}", answer.status())
                 }
                 Ok(answer) => return Err(refusal(path, &answer)),
-                Err(why) => why,
+                Err(error) => error.to_string(),
             };
             if retries == 0 {
                 return Err(why);
@@ -246,7 +256,7 @@ impl Component {
         path: &str,
         token: &Secret,
         body: Option<&Json>,
-    ) -> Result<Response<Bytes>, String> {
+    ) -> Result<Response<Bytes>, ComponentError> {
         let server = self.arguments.server.trim_end_matches('/');
         let place: Uri = format!("{server}/v1/{path}")
             .parse()
@@ -267,9 +277,10 @@ impl Component {
             }
         }
         let limit = self.arguments.client_options.timeout;
-        self.client
+        Ok(self
+            .client
             .send_whole(request, limit, ANSWER_BYTES_MAX)
-            .await
+            .await?)
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::blocks::http_client::HttpClient;
+use engine::graph::ComponentError;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
 use prost::Message;
 use serde::Deserialize;
@@ -60,7 +61,7 @@ impl Api {
     pub(super) async fn get_config(
         &self,
         request: &GetConfigRequest,
-    ) -> Result<GetConfigResponse, String> {
+    ) -> Result<GetConfigResponse, ComponentError> {
         self.call("GetConfig", request).await
     }
 
@@ -68,7 +69,10 @@ impl Api {
     ///
     /// # Errors
     /// See [`Api::get_config`].
-    pub(super) async fn register(&self, request: &RegisterCollectorRequest) -> Result<(), String> {
+    pub(super) async fn register(
+        &self,
+        request: &RegisterCollectorRequest,
+    ) -> Result<(), ComponentError> {
         let Nothing {} = self.call("RegisterCollector", request).await?;
         Ok(())
     }
@@ -77,7 +81,7 @@ impl Api {
     ///
     /// # Errors
     /// See [`Api::get_config`].
-    pub(super) async fn unregister(&self, id: &str) -> Result<(), String> {
+    pub(super) async fn unregister(&self, id: &str) -> Result<(), ComponentError> {
         let request = UnregisterCollectorRequest { id: id.to_owned() };
         let Nothing {} = self.call("UnregisterCollector", &request).await?;
         Ok(())
@@ -87,7 +91,7 @@ impl Api {
         &self,
         method: &str,
         request: &impl Message,
-    ) -> Result<A, String> {
+    ) -> Result<A, ComponentError> {
         let address = format!("{}/collector.v1.CollectorService/{method}", self.base);
         let url: Uri = address
             .parse()
@@ -101,7 +105,7 @@ impl Api {
         let answer = asked.await?;
         let status = answer.status();
         if status != StatusCode::OK {
-            return Err(format!("{address} {}", failure(status, answer.body())));
+            return Err(format!("{address} {}", failure(status, answer.body())).into());
         }
         let kind = answer.headers().get(header::CONTENT_TYPE);
         let is_protobuf = |kind: &HeaderValue| {
@@ -117,10 +121,11 @@ impl Api {
             return Err(format!(
                 "{address} returned {kind} instead of application/proto: it is not an \
                  alloy-remote-config API server"
-            ));
+            )
+            .into());
         }
-        A::decode(answer.body().clone())
-            .map_err(|error| format!("failed to decode the response from {address}: {error}"))
+        Ok(A::decode(answer.body().clone())
+            .map_err(|error| format!("failed to decode the response from {address}: {error}"))?)
     }
 }
 

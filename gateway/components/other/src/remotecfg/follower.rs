@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
-use engine::services::RemoteGraphHandle;
+use engine::{graph::ComponentError, services::RemoteGraphHandle};
 use rand::Rng;
 use sha2::{Digest, Sha256};
 use tokio::time::{Instant, timeout};
@@ -73,8 +73,8 @@ struct Refused {
 
 /// The result of one poll.
 struct Answer {
-    registered: Result<(), String>,
-    fetched: Result<GetConfigResponse, String>,
+    registered: Result<(), ComponentError>,
+    fetched: Result<GetConfigResponse, ComponentError>,
     /// The request duration.
     after: Duration,
 }
@@ -185,6 +185,7 @@ impl Follower {
             Err(error) => {
                 self.nothing_told();
                 self.meters.failed();
+                let error = error.to_string();
                 self.becomes(Status::Failed, &error);
                 return Err(error);
             }
@@ -192,7 +193,7 @@ impl Follower {
         if self.status.is_new() || self.effective.is_new() {
             self.tell().await;
         }
-        registered?;
+        registered.map_err(|error| error.to_string())?;
         match &self.refused {
             None => Ok(()),
             Some(Refused { mistakes, .. }) => Err(format!(

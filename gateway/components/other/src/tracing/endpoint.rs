@@ -5,6 +5,7 @@ use std::{env, fmt, future::Future, path::PathBuf, pin::Pin, sync::Arc, time::Du
 
 use bytes::Bytes;
 use engine::{
+    graph::ComponentError,
     net::{
         client::{Client, Settings},
         dial,
@@ -35,7 +36,7 @@ impl Endpoint {
     ///
     /// # Errors
     /// Fails if a variable has an invalid or unsupported value.
-    pub(super) fn from_environment() -> Result<Option<Self>, String> {
+    pub(super) fn from_environment() -> Result<Option<Self>, ComponentError> {
         if variable("ENDPOINT").is_none() {
             return Ok(None);
         }
@@ -46,7 +47,8 @@ impl Endpoint {
                 return Err(format!(
                     "{name}={protocol} is not supported for Corten's own spans: use http/protobuf, \
                      or write_to with an otelcol.exporter.otlp"
-                ));
+                )
+                .into());
             }
         }
         let client = Outside {
@@ -103,7 +105,7 @@ fn timeout() -> Result<Duration, String> {
     Ok(Duration::from_millis(milliseconds))
 }
 
-fn client() -> Result<Client, String> {
+fn client() -> Result<Client, ComponentError> {
     let pem = |what: &str| variable(what).map(|(_, path)| Pem::File(PathBuf::from(path)));
     let settings = tls::Settings {
         ca: pem("CERTIFICATE"),

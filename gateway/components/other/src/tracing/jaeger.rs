@@ -10,7 +10,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use common::bucket::Bucket;
+use common::{ArgumentError, bucket::Bucket};
 use engine::{
     net::{
         client::{Client, Settings},
@@ -45,11 +45,13 @@ pub struct JaegerRemote {
 }
 
 impl JaegerRemote {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be above zero".to_owned()));
+            return Err(ArgumentError::new("refresh_interval", "must be above zero"));
         }
-        self.uri().map(|_| ()).map_err(|error| ("url", error))
+        self.uri()
+            .map(|_| ())
+            .map_err(|error| ArgumentError::new("url", error))
     }
 
     /// The URL to poll.
@@ -80,7 +82,11 @@ impl JaegerRemote {
         let encrypts = uri.scheme_str() == Some("https");
         let tls = || ClientTls::new(tls::Settings::default(), false, &["h2", "http/1.1"]);
         let dial = dial::Settings {
-            tls: encrypts.then(tls).transpose()?.map(Arc::new),
+            tls: encrypts
+                .then(tls)
+                .transpose()
+                .map_err(|error| error.to_string())?
+                .map(Arc::new),
             proxy: Some(Proxy::from_environment()),
             ..dial::Settings::default()
         };

@@ -27,7 +27,10 @@ use std::{
 };
 
 use collectors::apache;
-use common::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig},
+};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::Query,
@@ -60,16 +63,11 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let at = self.client().at(&self.scrape_uri);
-        at.map_err(|why| ("scrape_uri", why))?;
+        at.map_err(|why| ArgumentError::new("scrape_uri", why))?;
         let host = HeaderValue::from_str(&self.host_override);
-        let wrong = |_| {
-            (
-                "host_override",
-                "is not a valid HTTP header value".to_owned(),
-            )
-        };
+        let wrong = |_| ArgumentError::new("host_override", "is not a valid HTTP header value");
         host.map(drop).map_err(wrong)
     }
 
@@ -128,7 +126,7 @@ impl MetricsSource for Server {
     async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         let status = self.fetch_status().await;
         apache::write(status.as_deref().ok(), page);
-        let failures = self.record_failure(status.err());
+        let failures = self.record_failure(status.err().map(|error| error.to_string()));
         let help = "Number of failed requests for the status page.";
         page.family(
             "apache_exporter_scrape_failures_total",
@@ -141,14 +139,14 @@ impl MetricsSource for Server {
 }
 
 impl Server {
-    async fn fetch_status(&self) -> Result<String, String> {
+    async fn fetch_status(&self) -> Result<String, ComponentError> {
         let (client, url) = (&self.client, &self.url);
         let answer = client
             .get_whole(url, &self.headers, TIMEOUT, MAX_RESPONSE_BYTES)
             .await?;
         match answer.status() {
             StatusCode::OK => Ok(String::from_utf8_lossy(answer.body()).into_owned()),
-            status => Err(format!("{url} returned HTTP status {status}")),
+            status => Err(format!("{url} returned HTTP status {status}").into()),
         }
     }
 

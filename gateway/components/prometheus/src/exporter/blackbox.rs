@@ -39,6 +39,7 @@ use std::{
 };
 
 use collectors::blackbox::{DEFAULT_MODULE, Modules, Request};
+use common::{ArgumentError, ArgumentWarning};
 use engine::{
     discovery::Target,
     graph::{ComponentContext, ComponentError},
@@ -92,36 +93,34 @@ pub struct ProbeTarget {
     name: String,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         let (config, file) = (self.config.expose(), &self.config_file);
         if !config.is_empty() && !file.is_empty() {
             let why = "and config_file are mutually exclusive";
-            return Err(("config", why.to_owned()));
+            return Err(ArgumentError::new("config", why));
         }
         if config.is_empty() && file.is_empty() {
-            return Err(("config", "or config_file must be set".to_owned()));
+            return Err(ArgumentError::new("config", "or config_file must be set"));
         }
         self.inline()?;
         if !self.blocks.is_empty() && !self.targets.is_empty() {
             let why = "and target blocks are mutually exclusive";
-            return Err(("targets", why.to_owned()));
+            return Err(ArgumentError::new("targets", why));
         }
         for target in &self.targets {
             if target.get("name").is_none() {
-                return Err(("targets", "must all have a name".to_owned()));
+                return Err(ArgumentError::new("targets", "must all have a name"));
             }
             if address(target).is_none() {
                 let why = "must all have an address or an __address__ label";
-                return Err(("targets", why.to_owned()));
+                return Err(ArgumentError::new("targets", why));
             }
         }
         let mut probed = self.probed().into_iter();
         if probed.any(|probed| probed.name.is_empty() || probed.address.is_empty()) {
             let why = "needs a name and an address that are not empty";
-            return Err((self.list(), why.to_owned()));
+            return Err(ArgumentError::new(self.list(), why));
         }
         Ok(())
     }
@@ -151,11 +150,11 @@ impl Arguments {
                 (false, _) => wrong.to_string(),
             };
             let why = format!("is an invalid blackbox_exporter config: {why}");
-            ("config", why)
+            ArgumentError::new("config", why)
         })
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         match self.inline() {
             Ok(modules) if self.config_file.is_empty() => self.target_warnings(&modules),
             _ => Vec::new(),
@@ -163,7 +162,7 @@ impl Arguments {
     }
 
     /// Returns warnings about individual targets. These do not prevent probing the others.
-    fn target_warnings(&self, modules: &Modules) -> Vec<ArgumentError> {
+    fn target_warnings(&self, modules: &Modules) -> Vec<ArgumentWarning> {
         let known: Vec<&str> = modules.names().collect();
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
         for probed in self.probed() {
@@ -257,7 +256,7 @@ impl MetricsSource for Blackbox {
             "" => {
                 let modules = arguments.inline();
                 Loaded {
-                    modules: Arc::new(modules.map_err(|(name, why)| format!("{name} {why}"))?),
+                    modules: Arc::new(modules?),
                     written: None,
                 }
             }

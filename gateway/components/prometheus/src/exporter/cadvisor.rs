@@ -38,7 +38,7 @@ use collectors::{
     containers::{Container, Containers, KINDS, Options, containerd, label_name},
     unix::Paths,
 };
-use common::{blocks::http_client::HttpClient, docker::Host};
+use common::{ArgumentError, blocks::http_client::HttpClient, docker::Host};
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::dial::sentence,
@@ -131,8 +131,8 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
-        Host::parse(&self.docker_host).map_err(|why| ("docker_host", why))?;
+    fn check(&self) -> Result<(), ArgumentError> {
+        Host::parse(&self.docker_host).map_err(|why| ArgumentError::new("docker_host", why))?;
         for (list, names) in [
             ("enabled_metrics", &self.enabled_metrics),
             ("disabled_metrics", &self.disabled_metrics),
@@ -145,7 +145,7 @@ impl Arguments {
                     "contains the unknown metric kind {name:?}; expected one of {}",
                     KINDS.join(", ")
                 );
-                return Err((list, why));
+                return Err(ArgumentError::new(list, why));
             }
         }
         Ok(())
@@ -291,7 +291,7 @@ impl Cadvisor {
         let (docker, containerd) = tokio::join!(self.list_docker(), self.list_containerd());
         match (docker, containerd) {
             // Docker runs its own containerd, which has no Kubernetes containers.
-            (Err(why), Ok(known)) if known.is_empty() => Err(why),
+            (Err(why), Ok(known)) if known.is_empty() => Err(why.to_string()),
             (Err(why), Err(also)) => Err(format!("{why}; containerd: {also}")),
             (docker, containerd) => {
                 let mut known = docker.unwrap_or_default();
@@ -318,7 +318,7 @@ impl Cadvisor {
         Ok(known.collect())
     }
 
-    async fn list_docker(&self) -> Result<HashMap<String, Container>, String> {
+    async fn list_docker(&self) -> Result<HashMap<String, Container>, ComponentError> {
         let engine = self.host.connect(&self.client, ENGINE_TIMEOUT)?;
         let is_due = |engine: &mut Engine| {
             let is_due = engine

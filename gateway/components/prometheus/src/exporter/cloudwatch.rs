@@ -46,6 +46,7 @@ use std::{
 };
 
 use collectors::cloudwatch::{self, CloudWatch, Job, Kind, Service};
+use common::{ArgumentError, ArgumentWarning};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::Query,
@@ -228,8 +229,6 @@ pub struct CustomNamespace {
     common: Common,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Default for Decoupled {
     fn default() -> Self {
         Self {
@@ -243,13 +242,13 @@ impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.decoupled_scraping.scrape_interval.is_zero() {
             let why = "needs a scrape_interval greater than 0".to_owned();
-            return Err(("decoupled_scraping", why));
+            return Err(ArgumentError::new("decoupled_scraping", why));
         }
         let jobs = self.jobs()?;
         if jobs.is_empty() {
             let why = "is missing: at least one discovery, static or custom_namespace block is \
                  required";
-            return Err(("discovery", why.to_owned()));
+            return Err(ArgumentError::new("discovery", why));
         }
         for namespace in self.discovery_exported_tags.keys() {
             let service = Service::named(namespace);
@@ -259,14 +258,14 @@ impl Arguments {
             };
             if !service.as_ref().is_some_and(is_there) {
                 let why = format!("contains {namespace:?}, but no discovery block has that type");
-                return Err(("discovery_exported_tags", why));
+                return Err(ArgumentError::new("discovery_exported_tags", why));
             }
         }
         Ok(())
     }
 
     /// Warns about the short service aliases that older Alloy versions used.
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let jobs = self.discovery.iter().map(|job| ("discovery", &job.kind));
         let tags = self.discovery_exported_tags.keys();
         let names = jobs.chain(tags.map(|name| ("discovery_exported_tags", name)));
@@ -284,7 +283,7 @@ impl Arguments {
     fn jobs(&self) -> Result<Vec<Job>, ArgumentError> {
         let mut jobs = Vec::new();
         for job in &self.discovery {
-            let wrong = |why| ("discovery", why);
+            let wrong = |why| ArgumentError::new("discovery", why);
             let service = Service::named(&job.kind).ok_or_else(|| {
                 let why = format!(
                     "has the type {:?}, which is not a supported AWS namespace",
@@ -324,7 +323,11 @@ impl Arguments {
                     .to_owned(),
                 dimensions: job.dimensions.clone(),
             };
-            jobs.push(job.common.job(kind, false).map_err(|why| ("static", why))?);
+            jobs.push(
+                job.common
+                    .job(kind, false)
+                    .map_err(|why| ArgumentError::new("static", why))?,
+            );
         }
         for job in &self.custom_namespace {
             let kind = Kind::Namespace {
@@ -335,7 +338,7 @@ impl Arguments {
             };
             let has_time = job.add_cloudwatch_timestamp;
             let job = job.common.job(kind, has_time);
-            jobs.push(job.map_err(|why| ("custom_namespace", why))?);
+            jobs.push(job.map_err(|why| ArgumentError::new("custom_namespace", why))?);
         }
         Ok(jobs)
     }
@@ -416,9 +419,7 @@ impl MetricsSource for Metrics {
     const JOB: &'static str = "cloudwatch";
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let jobs = arguments
-            .jobs()
-            .map_err(|(name, why)| format!("{name} {why}"))?;
+        let jobs = arguments.jobs()?;
         let roles: BTreeSet<_> = jobs.iter().flat_map(|job| job.roles.clone()).collect();
         let endpoints = client::Endpoints {
             sts_region: arguments.sts_region,

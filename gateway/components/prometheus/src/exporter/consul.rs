@@ -26,7 +26,10 @@
 use std::{env, time::Duration};
 
 use collectors::consul::{Consul, Options};
-use common::blocks::http_client::{HttpClientArguments, TlsConfig};
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClientArguments, TlsConfig},
+};
 use engine::{
     graph::{ComponentContext, ComponentError},
     relabel::search,
@@ -95,14 +98,18 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.cert_file.is_empty() != self.key_file.is_empty() {
-            return Err(("cert_file", "and key_file must be set together".to_owned()));
+            return Err(ArgumentError::new(
+                "cert_file",
+                "and key_file must be set together",
+            ));
         }
         let filter = search(&self.kv_filter);
-        filter.map_err(|error| ("kv_filter", error.to_string()))?;
+        filter.map_err(|error| ArgumentError::new("kv_filter", error))?;
         let at = self.client().at(&self.url());
-        at.map(drop).map_err(|why| ("server", why))
+        at.map(drop)
+            .map_err(|why| ArgumentError::new("server", why))
     }
 
     fn url(&self) -> String {

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use collectors::dial::{Dialer, Stream};
 use common::blocks::http_client::TlsConfig;
-use engine::net::dial::{self, Settings};
+use engine::{
+    graph::ComponentError,
+    net::dial::{self, Settings},
+};
 use http::Uri;
 use tokio::net::UnixStream;
 
@@ -13,7 +16,7 @@ use tokio::net::UnixStream;
 ///
 /// # Errors
 /// Fails if a TLS argument or file is invalid.
-pub(super) fn dialer(tls: Option<&TlsConfig>) -> Result<Dialer, String> {
+pub(super) fn dialer(tls: Option<&TlsConfig>) -> Result<Dialer, ComponentError> {
     let scheme = if tls.is_some() { "https" } else { "http" };
     let dialer = Arc::new(dial::Dialer::new(Settings {
         tls: tls.map(|tls| tls.client(&[])).transpose()?,

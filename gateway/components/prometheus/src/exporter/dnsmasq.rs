@@ -21,6 +21,7 @@
 //! Corten adds the metric `dnsmasq_up`, which is 0 while the server does not respond.
 
 use collectors::dnsmasq::Dnsmasq;
+use common::ArgumentError;
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::listener::has_port,
@@ -46,12 +47,12 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if has_port(&self.address) {
             Ok(())
         } else {
             let why = format!("{:?} is not host:port, such as localhost:53", self.address);
-            Err(("address", why))
+            Err(ArgumentError::new("address", why))
         }
     }
 }

@@ -28,7 +28,10 @@
 use std::time::Duration;
 
 use collectors::elasticsearch::{Elasticsearch, Options};
-use common::blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig};
+use common::{
+    ArgumentError,
+    blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig},
+};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::Query,
@@ -106,9 +109,10 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let at = self.client().at(&self.address);
-        at.map(drop).map_err(|why| ("address", why))
+        at.map(drop)
+            .map_err(|why| ArgumentError::new("address", why))
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {

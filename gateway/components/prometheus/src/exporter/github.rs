@@ -27,7 +27,10 @@
 use std::{fs, time::Duration};
 
 use collectors::github::{App, GitHub, Options};
-use common::blocks::http_client::{Authorization, HttpClientArguments};
+use common::{
+    ArgumentError, ArgumentWarning,
+    blocks::http_client::{Authorization, HttpClientArguments},
+};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::Query,
@@ -82,25 +85,24 @@ pub struct Arguments {
     github_rate_limit: f64,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         let has_token = !self.api_token.expose().is_empty() || !self.api_token_file.is_empty();
         if has_token && self.has_app() {
             let why = "and an API token are mutually exclusive".to_owned();
-            return Err(("github_app_id", why));
+            return Err(ArgumentError::new("github_app_id", why));
         }
         let mut names = self.repositories.iter();
         if let Some(name) = names.find(|name| name.split('/').count() != 2) {
             let why = format!("contains {name:?}: expected owner/name");
-            return Err(("repositories", why));
+            return Err(ArgumentError::new("repositories", why));
         }
         let at = HttpClientArguments::default().at(&self.api_url);
-        at.map(drop).map_err(|why| ("api_url", why))
+        at.map(drop)
+            .map_err(|why| ArgumentError::new("api_url", why))
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut found = Vec::new();
         let of_app = [
             ("github_app_id", self.github_app_id != 0),

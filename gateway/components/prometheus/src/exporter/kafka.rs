@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use collectors::kafka::{Kafka, Matches, Options};
 use common::{
+    ArgumentError,
     blocks::http_client::TlsConfig,
     kafka::{Access, check_brokers, with_password},
 };
@@ -168,31 +169,30 @@ pub struct Arguments {
     zookeeper_uris: Vec<String>,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        check_brokers(&self.kafka_uris).map_err(|why| ("kafka_uris", why))?;
+        check_brokers(&self.kafka_uris).map_err(|why| ArgumentError::new("kafka_uris", why))?;
         if self.instance.is_empty() && self.kafka_uris.len() > 1 {
             let why = "must be set when kafka_uris has more than one broker";
-            return Err(("instance", why.to_owned()));
+            return Err(ArgumentError::new("instance", why));
         }
         if self.use_sasl && (self.sasl_username.is_empty() || self.password().is_empty()) {
             let why = "and sasl_password must be set with use_sasl";
-            return Err(("sasl_username", why.to_owned()));
+            return Err(ArgumentError::new("sasl_username", why));
         }
         if self.cert_file.is_empty() != self.key_file.is_empty() {
             let why = "and key_file must be set together";
-            return Err(("cert_file", why.to_owned()));
+            return Err(ArgumentError::new("cert_file", why));
         }
-        self.mechanism().map_err(|why| ("sasl_mechanism", why))?;
+        self.mechanism()
+            .map_err(|why| ArgumentError::new("sasl_mechanism", why))?;
         for (name, pattern) in [
             ("groups_exclude_regex", &self.groups_exclude_regex),
             ("groups_filter_regex", &self.groups_filter_regex),
             ("topics_exclude_regex", &self.topics_exclude_regex),
             ("topics_filter_regex", &self.topics_filter_regex),
         ] {
-            search(pattern).map_err(|why| (name, why.to_string()))?;
+            search(pattern).map_err(|why| ArgumentError::new(name, why))?;
         }
         Ok(())
     }
@@ -212,7 +212,7 @@ impl Arguments {
         }
     }
 
-    fn access(&self) -> Result<Access, String> {
+    fn access(&self) -> Result<Access, ComponentError> {
         let tls = TlsConfig {
             ca_file: self.ca_file.clone(),
             cert_file: self.cert_file.clone(),
@@ -223,11 +223,12 @@ impl Arguments {
         };
         let tls = self.use_tls.then(|| {
             let client = tls.client(&[])?;
-            Ok::<_, String>((client, tls.server_name()))
+            Ok::<_, ComponentError>((client, tls.server_name()))
         });
-        let sasl = self
-            .use_sasl
-            .then(|| with_password(self.mechanism()?, &self.sasl_username, self.password()));
+        let sasl = self.use_sasl.then(|| {
+            let sasl = with_password(self.mechanism()?, &self.sasl_username, self.password())?;
+            Ok::<_, ComponentError>(sasl)
+        });
         Ok(Access {
             tls: tls.transpose()?,
             sasl: sasl.transpose()?,

@@ -23,7 +23,7 @@
 use std::time::Duration;
 
 use collectors::memcached::Memcached;
-use common::blocks::http_client::TlsConfig;
+use common::{ArgumentError, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::listener::has_port,
@@ -50,7 +50,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.address.starts_with('/') || has_port(&self.address) {
             Ok(())
         } else {
@@ -58,7 +58,7 @@ impl Arguments {
                 "{:?} is not host:port, such as localhost:11211",
                 self.address
             );
-            Err(("address", why))
+            Err(ArgumentError::new("address", why))
         }
     }
 }

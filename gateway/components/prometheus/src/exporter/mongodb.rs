@@ -33,7 +33,7 @@
 use std::time::Duration;
 
 use collectors::mongodb::{Address, MongoDb, Options};
-use common::blocks::http_client::TlsConfig;
+use common::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::Query,
@@ -110,15 +110,15 @@ pub struct Arguments {
     enable_pbm_metrics: bool,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         let address = Address::parse(self.mongodb_uri.expose());
-        address.map(drop).map_err(|why| ("mongodb_uri", why))
+        address
+            .map(drop)
+            .map_err(|why| ArgumentError::new("mongodb_uri", why))
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let need_discovery = [
             ("enable_coll_stats", self.enable_coll_stats),
             ("enable_index_stats", self.enable_index_stats),

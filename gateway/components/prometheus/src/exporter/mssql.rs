@@ -45,7 +45,7 @@
 use std::time::Duration;
 
 use collectors::mssql::{Encryption, Options, Queries, Source, SqlServer};
-use common::blocks::http_client::TlsConfig;
+use common::{ArgumentError, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::Query,
@@ -88,30 +88,30 @@ pub struct Arguments {
     query_config: OptionalSecret,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.timeout.is_zero() {
-            return Err(("timeout", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new("timeout", "must be greater than 0"));
         }
         for (name, count) in [
             ("max_idle_connections", self.max_idle_connections),
             ("max_open_connections", self.max_open_connections),
         ] {
             if count < 1 {
-                return Err((name, "must be at least 1".to_owned()));
+                return Err(ArgumentError::new(name, "must be at least 1"));
             }
         }
         self.queries()?;
         let source = Source::parse(self.connection_string.expose());
-        source.map(drop).map_err(|why| ("connection_string", why))
+        source
+            .map(drop)
+            .map_err(|why| ArgumentError::new("connection_string", why))
     }
 
     fn queries(&self) -> Result<Queries, ArgumentError> {
         match self.query_config.expose().trim() {
             "" => Ok(Queries::default()),
-            text => Queries::parse(text).map_err(|why| ("query_config", why)),
+            text => Queries::parse(text).map_err(|why| ArgumentError::new("query_config", why)),
         }
     }
 }
@@ -129,9 +129,9 @@ impl MetricsSource for Server {
     const JOB: &'static str = "mssql";
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
-        let said = |(name, why): ArgumentError| format!("{name} {why}");
         let text = arguments.connection_string.expose();
-        let source = Source::parse(text).map_err(|why| said(("connection_string", why)))?;
+        let source =
+            Source::parse(text).map_err(|why| ArgumentError::new("connection_string", why))?;
         let tls = TlsConfig {
             ca_file: source.certificate_file.clone(),
             insecure_skip_verify: source.trusts_all,
@@ -150,7 +150,7 @@ impl MetricsSource for Server {
                 dialer: dialer(None)?,
                 tls: tls.map(|tls| tls.config()).transpose()?,
                 lifetime: arguments.max_connection_lifetime,
-                queries: arguments.queries().map_err(said)?,
+                queries: arguments.queries()?,
                 name: arguments.connection_name,
                 limit: arguments.timeout.saturating_sub(RESERVE).max(RESERVE),
             }),

@@ -32,6 +32,7 @@
 use std::{collections::BTreeSet, env};
 
 use collectors::mysql::{Mysql, Options, Source, collectors, default_collectors};
+use common::{ArgumentError, ArgumentWarning};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::Query,
@@ -174,14 +175,12 @@ pub struct MemoryEvents {
     remove_prefix: String,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         self.source().map(drop)
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let lists = [
             ("enable_collectors", &self.enable_collectors),
             ("disable_collectors", &self.disable_collectors),
@@ -200,7 +199,8 @@ impl Arguments {
     }
 
     fn source(&self) -> Result<Source, ArgumentError> {
-        Source::parse(self.data_source_name.expose()).map_err(|why| ("data_source_name", why))
+        Source::parse(self.data_source_name.expose())
+            .map_err(|why| ArgumentError::new("data_source_name", why))
     }
 
     /// As in Alloy, `enable_collectors` takes precedence over `disable_collectors`.
@@ -288,8 +288,7 @@ impl MetricsSource for Server {
     const JOB: &'static str = "mysql";
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
-        let said = |(name, why): ArgumentError| format!("{name} {why}");
-        let mut source = arguments.source().map_err(said)?;
+        let mut source = arguments.source()?;
         // As in Alloy, the environment variable does not affect the `instance` label.
         let instance = source.instance();
         if arguments.data_source_name.expose().is_empty() {

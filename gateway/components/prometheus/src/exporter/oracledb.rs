@@ -61,6 +61,7 @@ use std::{
 };
 
 use collectors::oracledb::{Database, Login, Options, Oracle, Source};
+use common::{ArgumentError, ArgumentWarning};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::Query,
@@ -131,17 +132,15 @@ pub struct DatabaseBlock {
     labels: BTreeMap<String, String>,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.query_timeout == 0 {
-            return Err(("query_timeout", "must be at least 1".to_owned()));
+            return Err(ArgumentError::new("query_timeout", "must be at least 1"));
         }
         self.databases().map(drop)
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let has_blocks = !self.databases.is_empty();
         let argument = if has_blocks {
             "database"
@@ -171,7 +170,7 @@ impl Arguments {
     }
 
     fn databases(&self) -> Result<Vec<Database>, ArgumentError> {
-        let wrong = |why: &str| Err(("connection_string", why.to_owned()));
+        let wrong = |why: &str| Err(ArgumentError::new("connection_string", why));
         match (self.connection_string.expose(), &*self.databases) {
             ("", []) => wrong("is required if there is no database block"),
             ("", blocks) => {
@@ -188,7 +187,7 @@ impl Arguments {
                     database.map_err(|why| format!("{name:?}: connection_string {why}"))
                 };
                 let databases: Result<_, _> = blocks.iter().map(database).collect();
-                databases.map_err(|why| ("database", why))
+                databases.map_err(|why| ArgumentError::new("database", why))
             }
             (_, []) => {
                 let block = DatabaseBlock {
@@ -233,8 +232,7 @@ impl MetricsSource for Databases {
     const JOB: &'static str = "oracledb";
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let databases = arguments.databases();
-        let databases = databases.map_err(|(name, why)| format!("{name} {why}"))?;
+        let databases = arguments.databases()?;
         let instance = match &*databases {
             [only] if !only.source.place().is_empty() => only.source.place().to_owned(),
             _ => ctx.id().to_string(),

@@ -39,6 +39,7 @@
 use std::{collections::BTreeSet, env, path::PathBuf};
 
 use collectors::postgres::{Options, Postgres, Source, Statements, collector, default_collectors};
+use common::{ArgumentError, ArgumentWarning};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::Query,
@@ -114,23 +115,21 @@ pub struct StatStatements {
     exclude_users: Vec<String>,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.disable_default_metrics && self.custom_queries_config_path.is_empty() {
             let why = "must be set when disable_default_metrics is true";
-            return Err(("custom_queries_config_path", why.to_owned()));
+            return Err(ArgumentError::new("custom_queries_config_path", why));
         }
         if self.disable_default_metrics && !self.enabled_collectors.is_empty() {
             let why = "cannot be set when disable_default_metrics is true";
-            return Err(("enabled_collectors", why.to_owned()));
+            return Err(ArgumentError::new("enabled_collectors", why));
         }
         self.collectors()?;
         sources(self.data_source_names.iter().map(Secret::expose)).map(drop)
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut found = Vec::new();
         if self.autodiscovery.enabled && self.custom_queries_config_path.is_empty() {
             let why = "applies only to the queries of custom_queries_config_path, which is not set; \
@@ -157,7 +156,7 @@ impl Arguments {
         let known = |name: &String| {
             collector(name).ok_or_else(|| {
                 let why = format!("contains the unknown collector {name:?}");
-                ("enabled_collectors", why)
+                ArgumentError::new("enabled_collectors", why)
             })
         };
         self.enabled_collectors.iter().map(known).collect()
@@ -171,7 +170,7 @@ impl Arguments {
         }
         if found.is_empty() {
             let why = format!("is not set, and neither is the environment variable {VARIABLE}");
-            return Err(("data_source_names", why));
+            return Err(ArgumentError::new("data_source_names", why));
         }
         self.about(found)
     }
@@ -212,9 +211,12 @@ impl Arguments {
     ///
     /// # Errors
     /// Fails if the arguments are invalid.
-    pub fn of(self, source: Source, excluded_databases: &[String]) -> Result<Postgres, String> {
-        let options = self.about(vec![source]);
-        let mut options = options.map_err(|(name, why)| format!("{name} {why}"))?;
+    pub fn of(
+        self,
+        source: Source,
+        excluded_databases: &[String],
+    ) -> Result<Postgres, ArgumentError> {
+        let mut options = self.about(vec![source])?;
         options
             .excluded_databases
             .extend_from_slice(excluded_databases);
@@ -236,7 +238,9 @@ pub fn usual(source: Source, excluded_databases: &[String]) -> Postgres {
 
 fn sources<'a>(names: impl Iterator<Item = &'a str>) -> Result<Vec<Source>, ArgumentError> {
     let read = |(at, name)| {
-        Source::parse(name).map_err(|why| ("data_source_names", format!("entry {} {why}", at + 1)))
+        Source::parse(name).map_err(|why| {
+            ArgumentError::new("data_source_names", format!("entry {} {why}", at + 1))
+        })
     };
     names.enumerate().map(read).collect()
 }
@@ -254,9 +258,7 @@ impl MetricsSource for Servers {
     const JOB: &'static str = "postgres";
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let options = arguments
-            .options()
-            .map_err(|(name, why)| format!("{name} {why}"))?;
+        let options = arguments.options()?;
         let instance = match &options.sources[..] {
             [source] => source.instance(),
             _ => ctx.id().to_string(),

@@ -33,7 +33,10 @@
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use collectors::processes::{Matcher, Name, Options, ProcessAttributes, Processes};
-use common::template::{Datum, Template};
+use common::{
+    ArgumentError, ArgumentWarning,
+    template::{Datum, Template},
+};
 use engine::{
     graph::{ComponentContext, ComponentError},
     relabel,
@@ -94,18 +97,16 @@ pub struct Group {
     name: String,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.procfs_path.is_empty() {
-            Err(("procfs_path", "must not be empty".to_owned()))
+            Err(ArgumentError::new("procfs_path", "must not be empty"))
         } else {
             Ok(())
         }
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let why = "is missing, so no process is tracked: add a matcher block with comm, exe or \
              cmdline";
         if self.matcher.is_empty() {
@@ -124,22 +125,22 @@ impl Group {
     fn matcher(&self) -> Result<Matcher, ArgumentError> {
         if self.comm.is_empty() && self.exe.is_empty() && self.cmdline.is_empty() {
             let why = "does not select any process: also set comm, exe or cmdline";
-            return Err(("name", why.to_owned()));
+            return Err(ArgumentError::new("name", why));
         }
         let patterns = self.cmdline.iter().map(|source| relabel::search(source));
         let patterns: Result<_, _> = patterns.collect();
         Ok(Matcher {
             comm: self.comm.clone(),
             programs: self.exe.clone(),
-            command_line: patterns.map_err(|error| ("cmdline", error.to_string()))?,
-            name: namer(&self.name).map_err(|why| ("name", why))?,
+            command_line: patterns.map_err(|error| ArgumentError::new("cmdline", error))?,
+            name: namer(&self.name).map_err(|why| ArgumentError::new("name", why))?,
         })
     }
 }
 
 /// Compiles a group name template. If the template fails for a process, the executable name is
 /// used.
-fn namer(template: &str) -> Result<Name, String> {
+fn namer(template: &str) -> Result<Name, ComponentError> {
     let template = match template {
         "" => "{{.ExeBase}}",
         template => template,
@@ -147,8 +148,10 @@ fn namer(template: &str) -> Result<Name, String> {
     let template = Template::new(template)?;
     Ok(Arc::new(
         move |about: &ProcessAttributes, captured: &BTreeMap<String, String>| {
-            let name = fields(about, captured).and_then(|fields| template.run_on(&fields));
-            name.unwrap_or_else(|_| about.program_name().to_owned())
+            let name = fields(about, captured)
+                .ok()
+                .and_then(|fields| template.run_on(&fields).ok());
+            name.unwrap_or_else(|| about.program_name().to_owned())
         },
     ))
 }
@@ -191,7 +194,7 @@ impl MetricsSource for ProcessSource {
         let matchers: Result<_, _> = matchers.collect();
         let processes = Processes::new(Options {
             proc: PathBuf::from(arguments.procfs_path),
-            matchers: matchers.map_err(|(name, why)| format!("{name} {why}"))?,
+            matchers: matchers?,
             children: arguments.track_children,
             threads: arguments.track_threads,
             shared_memory: arguments.gather_smaps,

@@ -25,7 +25,7 @@
 use std::{fs, time::Duration};
 
 use collectors::redis::{Address, Key, Options, Password, Redis, account};
-use common::blocks::http_client::TlsConfig;
+use common::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::Query,
@@ -145,25 +145,26 @@ pub struct Arguments {
     tls_client_key_file: String,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        Address::parse(&self.redis_addr).map_err(|why| ("redis_addr", why))?;
+        Address::parse(&self.redis_addr).map_err(|why| ArgumentError::new("redis_addr", why))?;
         for (name, list) in self.keys() {
-            keys(list).map_err(|why| (name, why))?;
+            keys(list).map_err(|why| ArgumentError::new(name, why))?;
         }
         let both = |other: &str| format!("and {other} are mutually exclusive");
         if !self.script_path.is_empty() && !self.script_paths.is_empty() {
-            return Err(("script_path", both("script_paths")));
+            return Err(ArgumentError::new("script_path", both("script_paths")));
         }
         if !self.redis_password_file.is_empty() && !self.redis_password_map_file.is_empty() {
-            return Err(("redis_password_file", both("redis_password_map_file")));
+            return Err(ArgumentError::new(
+                "redis_password_file",
+                both("redis_password_map_file"),
+            ));
         }
         Ok(())
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut found = Vec::new();
         let (cert, key) = (&*self.tls_client_cert_file, &*self.tls_client_key_file);
         if cert.is_empty() != key.is_empty() {
@@ -221,7 +222,7 @@ impl Arguments {
         scripts.collect()
     }
 
-    fn options(&self) -> Result<Options, String> {
+    fn options(&self) -> Result<Options, ComponentError> {
         let address =
             Address::parse(&self.redis_addr).map_err(|why| format!("redis_addr {why}"))?;
         let (cert_file, key_file) = pair(&self.tls_client_cert_file, &self.tls_client_key_file);
@@ -338,7 +339,7 @@ mod tests {
             ("script_path = \"/nowhere/a.lua\"", "/nowhere/a.lua"),
         ] {
             let arguments = decode::<Arguments>(&format!("redis_addr = \"a\"\n{text}")).unwrap();
-            let error = arguments.options().unwrap_err();
+            let error = arguments.options().unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
     }

@@ -18,7 +18,7 @@
 use std::{future::ready, sync::Arc};
 
 use engine::{
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     telemetry::{MetricsEndpoint, OPEN_METRICS},
 };
 use tokio_util::sync::CancellationToken;
@@ -39,7 +39,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(_: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(_: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self { ctx })
     }
 
@@ -47,7 +47,7 @@ impl graph::Component for Component {
         Exports::of(&self.ctx, "self", &host())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let services = self.ctx.services().clone();
         let _open = self
             .ctx

@@ -46,6 +46,7 @@
 use std::{collections::BTreeMap, fs, time::Duration};
 
 use collectors::snmp::{Config, Request, Settings, Snmp};
+use common::{ArgumentError, ArgumentWarning};
 use engine::{
     discovery::Target,
     graph::{ComponentContext, ComponentError},
@@ -162,8 +163,6 @@ pub struct WalkParam {
     use_unconnected_udp_socket: bool,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         let given = [
@@ -173,11 +172,14 @@ impl Arguments {
         ];
         let mut given = given.into_iter().filter(|(_, is_given)| *is_given);
         if let (Some((first, _)), Some((second, _))) = (given.next(), given.next()) {
-            return Err((second, format!("and {first} are mutually exclusive")));
+            return Err(ArgumentError::new(
+                second,
+                format!("and {first} are mutually exclusive"),
+            ));
         }
         if !self.targets.is_empty() && !self.target.is_empty() {
             let why = "and target blocks are mutually exclusive";
-            return Err(("targets", why.to_owned()));
+            return Err(ArgumentError::new("targets", why));
         }
         for target in &self.targets {
             for (names, missing) in [
@@ -188,7 +190,10 @@ impl Arguments {
                     .iter()
                     .all(|name| target.get(name).unwrap_or_default().is_empty())
                 {
-                    return Err(("targets", format!("has an entry without {missing}")));
+                    return Err(ArgumentError::new(
+                        "targets",
+                        format!("has an entry without {missing}"),
+                    ));
                 }
             }
         }
@@ -197,7 +202,7 @@ impl Arguments {
 
     /// Warns about devices with an unknown module, auth or walk settings. Configuration files are
     /// not checked here.
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let has_files = !self.config_file.is_empty() || !self.config_files.is_empty();
         let Some(snmp) = self.config().ok().filter(|_| !has_files) else {
             return Vec::new();

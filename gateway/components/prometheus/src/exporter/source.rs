@@ -10,7 +10,7 @@ use std::{
 
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext, Health},
+    graph::{self, ComponentContext, ComponentError, Health},
     telemetry::{MetricsEndpoint, Query},
 };
 use futures::{
@@ -37,10 +37,7 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     /// Fails if the arguments are invalid.
-    fn new(
-        arguments: Self::Arguments,
-        ctx: &ComponentContext,
-    ) -> Result<Self, graph::ComponentError>;
+    fn new(arguments: Self::Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError>;
 
     /// Value of the `instance` label. Defaults to the host name.
     fn instance(&self) -> String {
@@ -58,10 +55,7 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     /// The engine restarts the component after a backoff.
-    fn run(
-        &self,
-        _: &ComponentContext,
-    ) -> impl Future<Output = Result<(), graph::ComponentError>> + Send {
+    fn run(&self, _: &ComponentContext) -> impl Future<Output = Result<(), ComponentError>> + Send {
         std::future::pending()
     }
 
@@ -74,7 +68,7 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
         &self,
         query: &Query,
         page: &mut Exposition,
-    ) -> impl Future<Output = Result<(), graph::ComponentError>> + Send;
+    ) -> impl Future<Output = Result<(), ComponentError>> + Send;
 }
 
 /// The exporter component for a [`MetricsSource`].
@@ -105,10 +99,7 @@ impl<S: MetricsSource> graph::Component for Exporter<S> {
     type Arguments = S::Arguments;
     type Exports = Exports;
 
-    fn build(
-        arguments: S::Arguments,
-        ctx: ComponentContext,
-    ) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: S::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let shared = Arc::new(Collections {
             source: S::new(arguments, &ctx)?,
             under_way: Mutex::default(),
@@ -138,7 +129,7 @@ impl<S: MetricsSource> graph::Component for Exporter<S> {
         vec![("exporter", shown)]
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (ctx, shared) = (self.ctx.clone(), self.shared.clone());
         let metrics_endpoints = self.ctx.services().metrics_endpoints();
         let _open = metrics_endpoints.open(self.ctx.id(), move |query| shared.look(query, &ctx));

@@ -31,7 +31,10 @@
 use std::time::Duration;
 
 use collectors::squid::Squid;
-use common::blocks::http_client::{BasicAuth, HttpClientArguments};
+use common::{
+    ArgumentError,
+    blocks::http_client::{BasicAuth, HttpClientArguments},
+};
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::listener::has_port,
@@ -64,7 +67,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let is_place = has_port(&self.address) && !self.address.starts_with(':');
         let url = self.client().at(&format!("http://{}", self.address));
         match (is_place, url) {
@@ -74,7 +77,7 @@ impl Arguments {
                     "{:?} is not host:port, such as localhost:3128",
                     self.address
                 );
-                Err(("address", why))
+                Err(ArgumentError::new("address", why))
             }
         }
     }

@@ -20,8 +20,9 @@
 use std::{future::ready, sync::Arc};
 
 use bytes::Bytes;
+use common::ArgumentError;
 use engine::{
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     telemetry::MetricsEndpoint,
 };
 use protos::prometheus::exposition::{Format, Options, Parser};
@@ -39,7 +40,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let mut parser = Parser::new(Format::Text, Options::default());
         parser.feed(self.text.as_bytes());
         parser.finish();
@@ -49,7 +50,7 @@ impl Arguments {
                 Ok(None) => return Ok(()),
                 Err(error) => {
                     let why = format!("is not in Prometheus's text format: {error}");
-                    return Err(("text", why));
+                    return Err(ArgumentError::new("text", why));
                 }
             }
         }
@@ -67,7 +68,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             text: arguments.text.into(),
             ctx,
@@ -78,7 +79,7 @@ impl graph::Component for Component {
         Exports::of(&self.ctx, "static", self.ctx.id())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let exhibit = MetricsEndpoint {
             content_type: "text/plain; version=0.0.4; charset=utf-8",
             body: self.text.clone(),

@@ -28,7 +28,10 @@ mod receive;
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use collectors::statsd::{Mappings, Statsd, Tags};
-use common::watch::{Detector, Watch};
+use common::{
+    ArgumentError,
+    watch::{Detector, Watch},
+};
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::listener::has_port,
@@ -96,8 +99,6 @@ pub struct Arguments {
     unix_socket_mode: String,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         let places = [
@@ -107,7 +108,10 @@ impl Arguments {
         ];
         for (name, place) in places {
             if !place.is_empty() && !has_port(place) {
-                return Err((name, format!("{place:?} is not host:port, such as :9125")));
+                return Err(ArgumentError::new(
+                    name,
+                    format!("{place:?} is not host:port, such as :9125"),
+                ));
             }
         }
         if [&self.listen_udp, &self.listen_tcp, &self.listen_unixgram]
@@ -115,14 +119,14 @@ impl Arguments {
             .all(String::is_empty)
         {
             let why = "must be set if listen_tcp and listen_unixgram are empty";
-            return Err(("listen_udp", why.to_owned()));
+            return Err(ArgumentError::new("listen_udp", why));
         }
         if self.listen_unixgram.starts_with('@') {
             let why = "must be a file path: abstract sockets are not supported";
-            return Err(("listen_unixgram", why.to_owned()));
+            return Err(ArgumentError::new("listen_unixgram", why));
         }
         if !["lru", "random"].contains(&&*self.cache_type) {
-            return Err(("cache_type", "must be lru or random".to_owned()));
+            return Err(ArgumentError::new("cache_type", "must be lru or random"));
         }
         match self.mode() {
             Some(_) => Ok(()),
@@ -131,7 +135,7 @@ impl Arguments {
                     "{:?} is not an octal mode, such as 755",
                     self.unix_socket_mode
                 );
-                Err(("unix_socket_mode", why))
+                Err(ArgumentError::new("unix_socket_mode", why))
             }
         }
     }
@@ -199,7 +203,7 @@ impl MetricsSource for Server {
 
     async fn run(&self, ctx: &ComponentContext) -> Result<(), ComponentError> {
         tokio::select! {
-            ended = receive::run(&self.arguments, &self.statsd, ctx) => Ok(ended?),
+            ended = receive::run(&self.arguments, &self.statsd, ctx) => ended,
             () = self.follow_mappings() => Ok(()),
         }
     }

@@ -26,7 +26,7 @@ use collectors::unix::{
     Filter, NtpOptions, Options, Paths, PerfOptions, Supervisor, Unix, collectors,
     default_collectors,
 };
-use common::blocks::http_client::TlsConfig;
+use common::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
     relabel,
@@ -419,12 +419,10 @@ pub struct Vmstat {
     fields: String,
 }
 
-type ArgumentError = (&'static str, String);
-
 /// The enabled collectors.
 struct EnabledCollectors<'w> {
     collectors: BTreeSet<&'static str>,
-    warnings: &'w mut Vec<ArgumentError>,
+    warnings: &'w mut Vec<ArgumentWarning>,
 }
 
 impl EnabledCollectors<'_> {
@@ -437,10 +435,10 @@ impl EnabledCollectors<'_> {
     ) -> Option<T> {
         match self.collectors.contains(name).then(read)? {
             Ok(options) => Some(options),
-            Err((block, why)) => {
+            Err(ArgumentError { argument, message }) => {
                 self.collectors.remove(name);
-                let why = format!("is invalid, so its collector is disabled: {why}");
-                self.warnings.push((block, why));
+                let why = format!("is invalid, so its collector is disabled: {message}");
+                self.warnings.push((argument, why));
                 None
             }
         }
@@ -457,7 +455,7 @@ impl Ethtool {
 
 impl Ntp {
     fn options(&self) -> Result<NtpOptions, ArgumentError> {
-        let wrong = |why: &str| ("ntp", why.to_owned());
+        let wrong = |why: &str| ArgumentError::new("ntp", why);
         // Public NTP servers must not be queried on every scrape.
         let address = self.server.parse::<IpAddr>();
         if !self.server_is_local && !address.is_ok_and(|address| address.is_loopback()) {
@@ -482,7 +480,7 @@ impl Ntp {
 impl Perf {
     fn options(&self) -> Result<PerfOptions, ArgumentError> {
         let Some(cpus) = PerfOptions::parse_cpus(&self.cpus) else {
-            return Err((
+            return Err(ArgumentError::new(
                 "perf",
                 format!(
                     "invalid cpus {:?}: expected a list such as 0,4-7",
@@ -493,7 +491,7 @@ impl Perf {
         let mut tracepoints = BTreeSet::new();
         for tracepoint in &self.tracepoint {
             let Some((subsystem, event)) = tracepoint.split_once(':') else {
-                return Err((
+                return Err(ArgumentError::new(
                     "perf",
                     format!("invalid tracepoint {tracepoint:?}: expected subsystem:event"),
                 ));
@@ -516,8 +514,11 @@ impl Supervisord {
             .ok()
             .filter(|url| !url.is_empty());
         let url = self.url.as_deref().or(variable.as_deref());
-        let connect = |has_tls: bool| dialer(has_tls.then(TlsConfig::default).as_ref());
-        Supervisor::new(url.unwrap_or(SUPERVISORD_URL), connect).map_err(|why| ("supervisord", why))
+        let connect = |has_tls: bool| {
+            dialer(has_tls.then(TlsConfig::default).as_ref()).map_err(|error| error.to_string())
+        };
+        Supervisor::new(url.unwrap_or(SUPERVISORD_URL), connect)
+            .map_err(|why| ArgumentError::new("supervisord", why))
     }
 }
 
@@ -526,7 +527,7 @@ impl Arguments {
         self.options(&mut Vec::new()).map(drop)
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut found = Vec::new();
         for (list, names) in [
             ("enable_collectors", &self.enable_collectors),
@@ -561,7 +562,7 @@ impl Arguments {
 
     /// Builds the options. Adds a warning for each collector that is disabled because of an invalid
     /// block.
-    fn options(&self, warnings: &mut Vec<ArgumentError>) -> Result<Options, ArgumentError> {
+    fn options(&self, warnings: &mut Vec<ArgumentWarning>) -> Result<Options, ArgumentError> {
         // As in Alloy, `device_include` overrides `device_exclude`.
         let disks = if self.disk.device_include.is_empty() {
             filter("disk", &self.disk.device_exclude, "")?
@@ -580,7 +581,7 @@ impl Arguments {
                 "unknown backend label {label:?}: expected one of {}",
                 BACKEND_LABELS.join(", ")
             );
-            return Err(("ipvs", why));
+            return Err(ArgumentError::new("ipvs", why));
         }
         let mut chosen = EnabledCollectors {
             collectors: self.collectors()?,
@@ -673,7 +674,12 @@ fn named(list: &'static str, names: &[String]) -> Result<BTreeSet<&'static str>,
         match collectors().find(|known| known == name) {
             Some(known) => drop(found.insert(known)),
             None if MISSING.contains(&&**name) => {}
-            None => return Err((list, format!("unknown collector {name:?}"))),
+            None => {
+                return Err(ArgumentError::new(
+                    list,
+                    format!("unknown collector {name:?}"),
+                ));
+            }
         }
     }
     Ok(found)
@@ -684,7 +690,9 @@ fn pattern(block: &'static str, source: &str) -> Result<Option<Regex>, ArgumentE
         return Ok(None);
     }
     let regex = relabel::search(source);
-    regex.map(Some).map_err(|error| (block, error.to_string()))
+    regex
+        .map(Some)
+        .map_err(|error| ArgumentError::new(block, error))
 }
 
 fn filter(block: &'static str, exclude: &str, include: &str) -> Result<Filter, ArgumentError> {
@@ -697,9 +705,9 @@ fn filter(block: &'static str, exclude: &str, include: &str) -> Result<Filter, A
 /// Builds a filter for a block where Alloy allows only one of exclude and include.
 fn exclusive(block: &'static str, exclude: &str, include: &str) -> Result<Filter, ArgumentError> {
     if !exclude.is_empty() && !include.is_empty() {
-        return Err((
+        return Err(ArgumentError::new(
             block,
-            "cannot set both the exclude and the include filter".to_owned(),
+            "cannot set both the exclude and the include filter",
         ));
     }
     filter(block, exclude, include)
@@ -726,9 +734,7 @@ impl MetricsSource for HostSource {
     const JOB: &'static str = "unix";
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
-        let options = arguments
-            .options(&mut Vec::new())
-            .map_err(|(name, why)| format!("{name} {why}"))?;
+        let options = arguments.options(&mut Vec::new())?;
         let unix = Arc::new(Unix::new(options));
         Ok(Self { unix })
     }
@@ -752,7 +758,7 @@ impl MetricsSource for HostSource {
 mod tests {
     use super::*;
 
-    fn collectors_and_warnings(text: &str) -> (Vec<&'static str>, Vec<ArgumentError>) {
+    fn collectors_and_warnings(text: &str) -> (Vec<&'static str>, Vec<ArgumentWarning>) {
         let arguments: Arguments = common::testing::decode(text).unwrap();
         let options = arguments.options(&mut Vec::new()).unwrap();
         (Vec::from_iter(options.collectors), arguments.warnings())

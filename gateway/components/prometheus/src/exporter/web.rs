@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use collectors::web::HttpTransport;
 use common::blocks::http_client::{HttpClient, HttpClientArguments};
+use engine::graph::ComponentError;
 use http::{Request, Uri};
 
 /// Creates a client for the server at `url`. Each request has the timeout `limit` and a maximum
@@ -16,7 +17,7 @@ pub(super) fn web(
     client: &HttpClientArguments,
     limit: Duration,
     bytes_max: usize,
-) -> Result<HttpTransport, String> {
+) -> Result<HttpTransport, ComponentError> {
     let client = HttpClient::new(client)?;
     let scheme = url.scheme_str().unwrap_or("http");
     let (place, folder) = (instance(url), url.path().trim_end_matches('/'));
@@ -27,7 +28,10 @@ pub(super) fn web(
         Box::pin(async move {
             let uri = url.parse().map_err(|_| format!("invalid URL {url:?}"))?;
             *request.uri_mut() = uri;
-            client.send_whole(request, limit, bytes_max).await
+            client
+                .send_whole(request, limit, bytes_max)
+                .await
+                .map_err(|error| error.to_string())
         })
     }))
 }

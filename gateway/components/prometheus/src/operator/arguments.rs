@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use common::{
+    ArgumentError,
     blocks::rule::RuleBlock,
     kubernetes::{SelectorBlock, ServerArguments},
     sharding::Clustering,
@@ -90,13 +91,13 @@ pub(super) struct ScrapeBlock {
 }
 
 impl ScrapeBlock {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         for (name, value) in [
             ("default_scrape_interval", self.default_scrape_interval),
             ("default_scrape_timeout", self.default_scrape_timeout),
         ] {
             if value.is_zero() {
-                return Err((name, "must be greater than 0".to_owned()));
+                return Err(ArgumentError::new(name, "must be greater than 0"));
             }
         }
         Ok(())
@@ -104,8 +105,8 @@ impl ScrapeBlock {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
-        classes::check(&self.classes).map_err(|why| ("scrape_class", why))
+    fn check(&self) -> Result<(), ArgumentError> {
+        classes::check(&self.classes).map_err(|why| ArgumentError::new("scrape_class", why))
     }
 
     /// The default scrape arguments for a job.

@@ -1,8 +1,11 @@
 //! Scrape classes: shared settings that an administrator defines and resources select by name.
 
-use common::blocks::{
-    http_client::{Authorization, HttpClientArguments, TlsConfig},
-    rule::RuleBlock,
+use common::{
+    ArgumentError,
+    blocks::{
+        http_client::{Authorization, HttpClientArguments, TlsConfig},
+        rule::RuleBlock,
+    },
 };
 
 use super::http::Http;
@@ -45,9 +48,9 @@ struct AttachMetadata {
 }
 
 impl ScrapeClass {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.name.is_empty() {
-            Err(("name", "must not be empty".to_owned()))
+            Err(ArgumentError::new("name", "must not be empty"))
         } else {
             Ok(())
         }

@@ -22,7 +22,7 @@ use common::{
 };
 use engine::{
     cluster::RingKey,
-    graph::{self, ComponentContext, Health},
+    graph::{self, ComponentContext, ComponentError, Health},
     relabel::Rules,
 };
 use syntax::Object;
@@ -67,10 +67,7 @@ impl<M: Monitor> graph::Component for Operator<M> {
     type Arguments = M::Arguments;
     type Exports = Exports;
 
-    fn build(
-        arguments: M::Arguments,
-        ctx: ComponentContext,
-    ) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: M::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let common = M::common(&arguments);
         // Fail early on invalid client settings. Their files are read again in `run`.
         common.client.access()?;
@@ -104,7 +101,7 @@ impl<M: Monitor> graph::Component for Operator<M> {
         self.statuses.down()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let common = M::common(&self.arguments);
         let kept: Arc<Kept> = self.ctx.reload_state();
         let board = Arc::new(WatchStatus::default());

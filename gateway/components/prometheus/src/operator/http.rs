@@ -6,6 +6,7 @@ use common::{
     blocks::http_client::{Authorization, BasicAuth, HttpClientArguments, OAuth2, TlsConfig},
     kubernetes::references::{AnyKey, Key, Reader},
 };
+use engine::graph::ComponentError;
 use serde::Deserialize;
 use syntax::Secret;
 
@@ -86,12 +87,12 @@ impl Http {
         &self,
         reader: &Reader<'_>,
         files: bool,
-    ) -> Result<HttpClientArguments, String> {
+    ) -> Result<HttpClientArguments, ComponentError> {
         if let Some((field, instead)) = self.file().filter(|_| !files) {
             return Err(format!(
                 "uses {field}, which is disallowed because allow_arbitrary_file_access is false; use \
                  {instead} instead"
-            ));
+            ).into());
         }
         // Some tools write this field with an empty name, which means unset.
         let token = self.bearer_token_secret.as_ref();
@@ -121,8 +122,7 @@ impl Http {
             tls_config: tls.map(|it| it.read(reader)).transpose()?,
             ..HttpClientArguments::default()
         };
-        let checked = arguments.check();
-        checked.map_err(|(argument, why)| format!("{argument} {why}"))?;
+        arguments.check()?;
         Ok(arguments)
     }
 
@@ -170,22 +170,22 @@ struct Proxy {
 }
 
 impl ProxyFields {
-    fn read(&self, reader: &Reader<'_>) -> Result<Proxy, String> {
+    fn read(&self, reader: &Reader<'_>) -> Result<Proxy, ComponentError> {
         let headers = self.proxy_connect_header.iter().map(|(name, keys)| {
             let values = keys.iter().map(|key| reader.secret(key));
-            Ok((name.clone(), values.collect::<Result<_, String>>()?))
+            Ok((name.clone(), values.collect::<Result<_, _>>()?))
         });
         Ok(Proxy {
             url: self.proxy_url.clone().unwrap_or_default(),
             no_proxy: self.no_proxy.clone().unwrap_or_default(),
             from_environment: self.proxy_from_environment.unwrap_or_default(),
-            headers: headers.collect::<Result<_, String>>()?,
+            headers: headers.collect::<Result<_, ComponentError>>()?,
         })
     }
 }
 
 impl AuthorizationFields {
-    fn read(&self, reader: &Reader<'_>) -> Result<Authorization, String> {
+    fn read(&self, reader: &Reader<'_>) -> Result<Authorization, ComponentError> {
         let credentials = self.credentials.as_ref().map(|key| reader.secret(key));
         Ok(Authorization {
             credentials: credentials.transpose()?,
@@ -199,7 +199,7 @@ impl AuthorizationFields {
 }
 
 impl BasicAuthFields {
-    fn read(&self, reader: &Reader<'_>) -> Result<BasicAuth, String> {
+    fn read(&self, reader: &Reader<'_>) -> Result<BasicAuth, ComponentError> {
         Ok(BasicAuth {
             username: reader.secret(&self.username)?.expose().to_owned(),
             password: Some(reader.secret(&self.password)?),
@@ -209,7 +209,7 @@ impl BasicAuthFields {
 }
 
 impl OAuth2Fields {
-    fn read(&self, reader: &Reader<'_>) -> Result<OAuth2, String> {
+    fn read(&self, reader: &Reader<'_>) -> Result<OAuth2, ComponentError> {
         let id = reader.any(&self.client_id)?;
         let id = id.ok_or("oauth2.clientId names neither a secret nor a config map")?;
         let tls = self.tls_config.as_ref().map(|tls| tls.read(reader));
@@ -231,10 +231,10 @@ impl OAuth2Fields {
 }
 
 impl TlsFields {
-    fn read(&self, reader: &Reader<'_>) -> Result<TlsConfig, String> {
+    fn read(&self, reader: &Reader<'_>) -> Result<TlsConfig, ComponentError> {
         let text = |key: &AnyKey| {
             let text = reader.any(key)?;
-            Ok::<_, String>(text.map_or_else(String::new, |text| text.expose().to_owned()))
+            Ok::<_, ComponentError>(text.map_or_else(String::new, |text| text.expose().to_owned()))
         };
         let (ca_pem, cert_pem) = (text(&self.ca)?, text(&self.cert)?);
         let key = self.key_secret.as_ref().map(|key| reader.secret(key));

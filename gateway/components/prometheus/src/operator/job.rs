@@ -7,7 +7,7 @@ use common::{
     kubernetes::{Relabeling, references::Reader},
 };
 use discovery::kubernetes::Role;
-use engine::{discovery::Target, relabel::Rules};
+use engine::{discovery::Target, graph::ComponentError, relabel::Rules};
 use serde::Deserialize;
 use syntax::{FromValue, Value};
 
@@ -228,7 +228,7 @@ impl<'a> JobBuilder<'a> {
         &self,
         exchange: &Exchange,
         limits: &Limits,
-    ) -> Result<scrape::Arguments, String> {
+    ) -> Result<scrape::Arguments, ComponentError> {
         let mut scrape = self.arguments.scrape();
         let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
         if let Some(text) = given(&exchange.interval) {
@@ -239,7 +239,7 @@ impl<'a> JobBuilder<'a> {
             None => scrape.scrape_timeout.min(scrape.scrape_interval),
         };
         if scrape.scrape_timeout > scrape.scrape_interval {
-            return Err("the scrape timeout is greater than the scrape interval".to_owned());
+            return Err("the scrape timeout is greater than the scrape interval".into());
         }
         if let Some(path) = given(&exchange.path) {
             scrape.metrics_path = path;
@@ -257,8 +257,7 @@ impl<'a> JobBuilder<'a> {
             class.complete(&mut scrape.client, &exchange.http);
         }
         limits.put(&mut scrape)?;
-        let checked = scrape.check();
-        checked.map_err(|(argument, why)| format!("{argument} {why}"))?;
+        scrape.check()?;
         Ok(scrape)
     }
 }

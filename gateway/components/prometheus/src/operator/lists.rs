@@ -159,7 +159,7 @@ async fn follow(list: List, said: DiscoverySink) {
                 };
                 search.follow(&said, meters).await
             }
-            Err(why) => why,
+            Err(error) => error.to_string(),
         },
     };
     said.failed(ended);

@@ -3,6 +3,7 @@
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
 pub(super) use common::kubernetes::spec::read;
+use engine::graph::ComponentError;
 use k8s_openapi::{NamespaceResourceScope, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::Resource;
 use serde::Deserialize;
@@ -99,9 +100,9 @@ impl fmt::Display for Port {
 }
 
 /// Treats one invalid job as invalidating all jobs of the resource.
-pub(super) fn whole(jobs: Result<Vec<ScrapeJob>, String>) -> (Vec<ScrapeJob>, Vec<String>) {
+pub(super) fn whole(jobs: Result<Vec<ScrapeJob>, ComponentError>) -> (Vec<ScrapeJob>, Vec<String>) {
     match jobs {
         Ok(jobs) => (jobs, Vec::new()),
-        Err(why) => (Vec::new(), vec![why]),
+        Err(error) => (Vec::new(), vec![error.to_string()]),
     }
 }

@@ -11,7 +11,11 @@ use common::{
     scrape::{schedule::Plan, target::Resolved},
 };
 use discovery::kubernetes::ClusterObjects;
-use engine::{discovery::Target, graph::ComponentContext, relabel::Scratch};
+use engine::{
+    discovery::Target,
+    graph::{ComponentContext, ComponentError},
+    relabel::Scratch,
+};
 use protos::prometheus::LabelSet;
 
 use super::{
@@ -88,7 +92,7 @@ pub(super) fn resolve(
     job: &ScrapeJob,
     target: &Target,
     (set, scratch): (&mut LabelSet, &mut Scratch),
-) -> Option<Result<Resolved, String>> {
+) -> Option<Result<Resolved, ComponentError>> {
     target.fill(set);
     let scrape = &job.scrape;
     let [interval, timeout] = [scrape.scrape_interval, scrape.scrape_timeout].map(duration::format);
@@ -146,7 +150,7 @@ impl Scrapers {
                 match resolve(&job, &target, (&mut set, &mut scratch)) {
                     None => {}
                     Some(Ok(target)) => drop(targets.insert(target.hash(), target)),
-                    Some(Err(why)) => drop(faults.insert(job.name.clone(), why)),
+                    Some(Err(error)) => drop(faults.insert(job.name.clone(), error.to_string())),
                 }
             }
             let limit = job.scrape.target_limit;
@@ -160,8 +164,8 @@ impl Scrapers {
             }
             let work = match self.asker(&job, is_over, ctx, kept) {
                 Ok(work) => work,
-                Err(why) => {
-                    faults.insert(job.name.clone(), why);
+                Err(error) => {
+                    faults.insert(job.name.clone(), error.to_string());
                     continue;
                 }
             };
@@ -193,7 +197,7 @@ impl Scrapers {
         is_over: bool,
         ctx: &ComponentContext,
         kept: &Kept,
-    ) -> Result<Arc<Job>, String> {
+    ) -> Result<Arc<Job>, ComponentError> {
         if let Some(known) = self.known.get(&job.name)
             && known.is_over == is_over
             && known.job.asks_as(job)

@@ -18,7 +18,10 @@
 
 use common::kubernetes::Relabeling;
 use discovery::kubernetes::Role;
-use engine::discovery::sanitize;
+use engine::{
+    discovery::sanitize,
+    graph::{ComponentError, ErrorContext},
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 
@@ -80,14 +83,18 @@ impl Monitor for PodMonitor {
         spec: &serde_json::Value,
         builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
-        whole(read::<Spec>(spec).and_then(|spec| {
-            let endpoints = spec.pod_metrics_endpoints.iter().enumerate();
-            let jobs = endpoints.map(|(at, endpoint)| {
-                let job = spec.job(builder, at, endpoint);
-                job.map_err(|why| format!("podMetricsEndpoints[{at}]: {why}"))
-            });
-            jobs.collect()
-        }))
+        whole(
+            read::<Spec>(spec)
+                .map_err(ComponentError::from)
+                .and_then(|spec| {
+                    let endpoints = spec.pod_metrics_endpoints.iter().enumerate();
+                    let jobs = endpoints.map(|(at, endpoint)| {
+                        let job = spec.job(builder, at, endpoint);
+                        job.with_context(|| format!("podMetricsEndpoints[{at}]"))
+                    });
+                    jobs.collect()
+                }),
+        )
     }
 }
 
@@ -97,7 +104,7 @@ impl Spec {
         builder: &JobBuilder<'_>,
         at: usize,
         endpoint: &Endpoint,
-    ) -> Result<ScrapeJob, String> {
+    ) -> Result<ScrapeJob, ComponentError> {
         let mut rules = builder.rules()?;
         if endpoint.filter_running.unwrap_or(true) {
             rules.drop_ended_pods()?;

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 use common::kubernetes::Relabeling;
 use discovery::kubernetes::Role;
-use engine::relabel::Settings;
+use engine::{graph::ComponentError, relabel::Settings};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 
@@ -114,14 +114,18 @@ impl Monitor for Probe {
         if let (Some(all), Some(prober)) = (spec.as_object_mut(), prober) {
             all.extend(prober);
         }
-        whole(read::<Spec>(&spec).and_then(|spec| Ok(vec![spec.job(builder)?])))
+        whole(
+            read::<Spec>(&spec)
+                .map_err(ComponentError::from)
+                .and_then(|spec| Ok(vec![spec.job(builder)?])),
+        )
     }
 }
 
 impl Spec {
-    fn job(&self, builder: &JobBuilder<'_>) -> Result<ScrapeJob, String> {
+    fn job(&self, builder: &JobBuilder<'_>) -> Result<ScrapeJob, ComponentError> {
         if self.prober.url.is_empty() {
-            return Err("prober.url is required".to_owned());
+            return Err("prober.url is required".into());
         }
         let mut scrape = builder.scrape(&self.exchange, &self.limits)?;
         if !self.exchange.has_path() {
@@ -141,7 +145,7 @@ impl Spec {
         let source = match (&self.targets.static_config, &self.targets.ingress) {
             (Some(listed), _) => self.listed(listed, builder, &mut rules)?,
             (None, Some(ingress)) => self.ingresses(ingress, builder, &mut rules)?,
-            (None, None) => return Err("targets must have staticConfig or ingress".to_owned()),
+            (None, None) => return Err("targets must have staticConfig or ingress".into()),
         };
         Ok(ScrapeJob {
             name: builder.job_name("probe", ""),

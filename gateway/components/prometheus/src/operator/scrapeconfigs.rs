@@ -26,6 +26,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use common::kubernetes::Relabeling;
 use discovery::{file, http};
+use engine::graph::ComponentError;
 use serde::Deserialize;
 
 use super::{
@@ -120,7 +121,7 @@ impl Monitor for ScrapeConfig {
     ) -> (Vec<ScrapeJob>, Vec<String>) {
         let spec: Spec = match read(json) {
             Ok(spec) => spec,
-            Err(why) => return (Vec::new(), vec![why]),
+            Err(error) => return (Vec::new(), vec![error.to_string()]),
         };
         let (mut jobs, mut problems) = (Vec::new(), unknown(json));
         let found = [
@@ -149,7 +150,12 @@ fn searches(
     field: &'static str,
     all: &[impl Search],
     builder: &JobBuilder<'_>,
-) -> Vec<(&'static str, &'static str, usize, Result<Source, String>)> {
+) -> Vec<(
+    &'static str,
+    &'static str,
+    usize,
+    Result<Source, ComponentError>,
+)> {
     let all = all.iter().enumerate();
     let source = |(at, one): (usize, &_)| (kind, field, at, Search::source(one, builder));
     all.map(source).collect()
@@ -181,13 +187,13 @@ fn unknown(spec: &serde_json::Value) -> Vec<String> {
 }
 
 impl Search for Static {
-    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, String> {
+    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, ComponentError> {
         Ok(Source::Static(targets(&self.targets, &self.labels)))
     }
 }
 
 impl Search for Files {
-    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, String> {
+    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, ComponentError> {
         let every = interval(&self.refresh_interval, READ_INTERVAL)?;
         let arguments = file::Arguments::new(self.files.clone(), every)?;
         Ok(Source::List(Box::new(List::Files(arguments))))
@@ -195,7 +201,7 @@ impl Search for Files {
 }
 
 impl Search for Server {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, ComponentError> {
         let every = interval(&self.refresh_interval, ASK_INTERVAL)?;
         let client = self.http.client(&builder.reader, builder.files)?;
         let arguments = http::Arguments::new(self.url.clone(), every, client)?;
@@ -210,7 +216,7 @@ impl Spec {
         kind: &str,
         at: usize,
         source: Source,
-    ) -> Result<ScrapeJob, String> {
+    ) -> Result<ScrapeJob, ComponentError> {
         let mut rules = builder.rules()?;
         if let Some(name) = self.job_name.as_ref().filter(|name| !name.is_empty()) {
             rules.set("job", name)?;

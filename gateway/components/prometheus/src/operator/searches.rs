@@ -2,6 +2,7 @@
 
 use common::kubernetes::ServerArguments;
 use discovery::kubernetes::{self, Role, SelectorArguments};
+use engine::graph::ComponentError;
 use serde::Deserialize;
 use syntax::{FromValue, Value};
 
@@ -44,7 +45,7 @@ struct Selector {
 }
 
 impl Search for ClusterSearch {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, ComponentError> {
         let role = role(&self.role)?;
         let has_nodes = self.attach_metadata.node && role.has_nodes();
         if self.attach_metadata.node && !has_nodes {
@@ -85,25 +86,24 @@ impl Search for ClusterSearch {
                 namespace: false,
             },
         };
-        let checked = arguments.check();
-        checked.map_err(|(argument, why)| format!("{argument} {why}"))?;
+        arguments.check()?;
         Ok(Source::List(Box::new(List::Cluster(arguments))))
     }
 }
 
 impl ClusterSearch {
     /// Returns the API server settings if the entry targets another cluster.
-    fn server(&self, builder: &JobBuilder<'_>) -> Result<Option<ServerArguments>, String> {
+    fn server(&self, builder: &JobBuilder<'_>) -> Result<Option<ServerArguments>, ComponentError> {
         let client = self.http.client(&builder.reader, builder.files)?;
         match self.api_server.as_deref().unwrap_or_default() {
             "" if client != Http::default().client(&builder.reader, builder.files)? => {
-                Err("HTTP client settings need apiServer".to_owned())
+                Err("HTTP client settings need apiServer".into())
             }
             "" => Ok(None),
             _ if self.namespaces.own_namespace => {
-                Err("cannot have both apiServer and namespaces.ownNamespace".to_owned())
+                Err("cannot have both apiServer and namespaces.ownNamespace".into())
             }
-            server => ServerArguments::new(server.to_owned(), client).map(Some),
+            server => Ok(ServerArguments::new(server.to_owned(), client).map(Some)?),
         }
     }
 }

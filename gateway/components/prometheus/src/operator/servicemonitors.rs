@@ -17,9 +17,12 @@
 //! }
 //! ```
 
-use common::kubernetes::Relabeling;
+use common::{ArgumentError, kubernetes::Relabeling};
 use discovery::kubernetes::Role;
-use engine::discovery::sanitize;
+use engine::{
+    discovery::sanitize,
+    graph::{ComponentError, ErrorContext},
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 
@@ -52,12 +55,12 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.kubernetes_role {
             Role::Endpoints | Role::EndpointSlice => Ok(()),
             _ => {
                 let why = "must be \"endpoints\" or \"endpointslice\"";
-                Err(("kubernetes_role", why.to_owned()))
+                Err(ArgumentError::new("kubernetes_role", why))
             }
         }
     }
@@ -112,14 +115,18 @@ impl Monitor for ServiceMonitor {
         spec: &serde_json::Value,
         builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
-        whole(read::<Spec>(spec).and_then(|spec| {
-            let endpoints = spec.endpoints.iter().enumerate();
-            let jobs = endpoints.map(|(at, endpoint)| {
-                let job = spec.job(builder, arguments.kubernetes_role, at, endpoint);
-                job.map_err(|why| format!("endpoints[{at}]: {why}"))
-            });
-            jobs.collect()
-        }))
+        whole(
+            read::<Spec>(spec)
+                .map_err(ComponentError::from)
+                .and_then(|spec| {
+                    let endpoints = spec.endpoints.iter().enumerate();
+                    let jobs = endpoints.map(|(at, endpoint)| {
+                        let job = spec.job(builder, arguments.kubernetes_role, at, endpoint);
+                        job.with_context(|| format!("endpoints[{at}]"))
+                    });
+                    jobs.collect()
+                }),
+        )
     }
 }
 
@@ -130,7 +137,7 @@ impl Spec {
         role: Role,
         at: usize,
         endpoint: &Endpoint,
-    ) -> Result<ScrapeJob, String> {
+    ) -> Result<ScrapeJob, ComponentError> {
         let mut rules = builder.rules()?;
         let selection = Selection::new(&self.selector, "service", &mut rules)?;
         let kind = match role {

@@ -3,8 +3,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::kubernetes::references::Key;
+use common::{ArgumentError, kubernetes::references::Key};
 use discovery::{aws::Account, consul, dns, ec2, lightsail};
+use engine::graph::ComponentError;
 use serde::Deserialize;
 
 use super::{
@@ -24,7 +25,7 @@ pub(super) trait Search {
     ///
     /// # Errors
     /// Fails if the entry is invalid.
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String>;
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, ComponentError>;
 }
 
 /// Parses `refreshInterval`.
@@ -33,8 +34,8 @@ pub(super) fn interval(text: &Option<String>, default: Duration) -> Result<Durat
     text.map_or(Ok(default), |text| time("refreshInterval", text))
 }
 
-fn checked(list: List, found: Result<(), (&'static str, String)>) -> Result<Source, String> {
-    found.map_err(|(argument, why)| format!("{argument} {why}"))?;
+fn checked(list: List, found: Result<(), ArgumentError>) -> Result<Source, ArgumentError> {
+    found?;
     Ok(Source::List(Box::new(list)))
 }
 
@@ -61,7 +62,7 @@ pub(super) struct Consul {
 }
 
 impl Search for Consul {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, ComponentError> {
         for (name, field, instead) in [
             (
                 "filter",
@@ -75,7 +76,7 @@ impl Search for Consul {
             ),
         ] {
             if field.is_some() {
-                return Err(format!("{name} is not supported: {instead}"));
+                return Err(format!("{name} is not supported: {instead}").into());
             }
         }
         let token = self.token_ref.as_ref();
@@ -98,7 +99,7 @@ impl Search for Consul {
             client: self.http.client(&builder.reader, builder.files)?,
         };
         let found = arguments.check();
-        checked(List::Consul(arguments), found)
+        Ok(checked(List::Consul(arguments), found)?)
     }
 }
 
@@ -114,7 +115,7 @@ pub(super) struct Names {
 }
 
 impl Search for Names {
-    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, String> {
+    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, ComponentError> {
         let arguments = dns::Arguments {
             names: self.names.clone(),
             port: self.port,
@@ -122,7 +123,7 @@ impl Search for Names {
             kind: self.kind.clone().unwrap_or_else(|| "SRV".to_owned()),
         };
         let found = arguments.check();
-        checked(List::Names(arguments), found)
+        Ok(checked(List::Names(arguments), found)?)
     }
 }
 
@@ -143,7 +144,7 @@ struct AwsFields {
 }
 
 impl AwsFields {
-    fn account(&self, builder: &JobBuilder<'_>) -> Result<Account, String> {
+    fn account(&self, builder: &JobBuilder<'_>) -> Result<Account, ComponentError> {
         let read = |key: &Option<Key>| {
             key.as_ref()
                 .map(|key| builder.reader.secret(key))
@@ -161,8 +162,7 @@ impl AwsFields {
             secret_key: read(&self.secret_key)?,
             client: self.http.client(&builder.reader, builder.files)?,
         };
-        let checked = account.check();
-        checked.map_err(|(argument, why)| format!("{argument} {why}"))?;
+        account.check()?;
         Ok(account)
     }
 }
@@ -184,7 +184,7 @@ struct Filter {
 }
 
 impl Search for Ec2 {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, ComponentError> {
         let filters = self.filters.iter().map(|filter| ec2::Filter {
             name: filter.name.clone(),
             values: filter.values.clone(),
@@ -206,7 +206,7 @@ pub(super) struct Lightsail {
 }
 
 impl Search for Lightsail {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, ComponentError> {
         let account = self.machines.account(builder)?;
         let arguments = lightsail::Arguments { account };
         Ok(Source::List(Box::new(List::Lightsail(arguments))))

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use common::{
+    ArgumentError, ArgumentWarning,
     blocks::{
         http_client::{HttpClientArguments, url},
         push_endpoint,
@@ -14,6 +15,7 @@ use common::{
 use engine::{
     batch::Merging,
     delivery::{Budget, CatchUp, OnFull, QueueSettings, QueueSize, Retry},
+    graph::ComponentError,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use syntax::OptionalSecret;
@@ -167,8 +169,6 @@ pub struct Wal {
     pub(super) truncate_frequency: Option<Duration>,
 }
 
-type Wrong = (&'static str, String);
-
 /// Headers that the protocol sets, and that cannot be overridden.
 const RESERVED: [HeaderName; 13] = [
     header::ACCEPT_ENCODING,
@@ -187,9 +187,9 @@ const RESERVED: [HeaderName; 13] = [
 ];
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if let Some(name) = self.external_labels.keys().find(|name| name.is_empty()) {
-            return Err((
+            return Err(ArgumentError::new(
                 "external_labels",
                 format!("has the invalid label name {name:?}"),
             ));
@@ -197,7 +197,7 @@ impl Arguments {
         let keys = self.keys();
         let twice = (1..keys.len()).find(|at| keys[..*at].contains(&keys[*at]));
         match twice {
-            Some(at) => Err((
+            Some(at) => Err(ArgumentError::new(
                 "endpoint",
                 format!(
                     "{:?} is duplicated; give each endpoint a unique name",
@@ -259,7 +259,7 @@ impl Endpoint {
         given.map(|(name, _)| name)
     }
 
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.header_map()?;
         let mut clouds = self.clouds();
         let cloud = clouds.next();
@@ -267,7 +267,7 @@ impl Endpoint {
             && (clouds.next().is_some() || self.client.has_credentials())
         {
             let why = "and other credentials are both set; keep one of them";
-            return Err((block, why.to_owned()));
+            return Err(ArgumentError::new(block, why));
         }
         let has_header = self
             .headers
@@ -275,16 +275,19 @@ impl Endpoint {
             .any(|name| name.eq_ignore_ascii_case("authorization"));
         if has_header && (cloud.is_some() || self.client.has_credentials()) {
             let why = "sets Authorization, and other credentials are also set; keep one of them";
-            return Err(("headers", why.to_owned()));
+            return Err(ArgumentError::new("headers", why));
         }
         if self.remote_timeout.is_zero() {
-            Err(("remote_timeout", "must be greater than zero".to_owned()))
+            Err(ArgumentError::new(
+                "remote_timeout",
+                "must be greater than zero",
+            ))
         } else {
             Ok(())
         }
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let is_reserved = |name: &&String| {
             let header = HeaderName::from_bytes(name.as_bytes());
             header.is_ok_and(|header| RESERVED.contains(&header))
@@ -307,15 +310,15 @@ impl Endpoint {
     ///
     /// # Errors
     /// Returns why it is invalid.
-    pub(super) fn uri(&self) -> Result<Uri, String> {
-        url(&self.address())
+    pub(super) fn uri(&self) -> Result<Uri, ComponentError> {
+        Ok(url(&self.address())?)
     }
 
     /// The headers of each request.
-    pub(super) fn header_map(&self) -> Result<HeaderMap, Wrong> {
+    pub(super) fn header_map(&self) -> Result<HeaderMap, ArgumentError> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
-            let wrong = |why: &str| ("headers", format!("has {name:?}, {why}"));
+            let wrong = |why: &str| ArgumentError::new("headers", format!("has {name:?}, {why}"));
             let header = HeaderName::from_bytes(name.as_bytes())
                 .map_err(|_| wrong("which is not a valid HTTP header name"))?;
             if RESERVED.contains(&header) {
@@ -331,7 +334,7 @@ impl Endpoint {
 }
 
 impl QueueConfig {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let positive = [
             ("capacity", self.capacity > 0),
             ("max_samples_per_send", self.max_samples_per_send > 0),
@@ -340,18 +343,18 @@ impl QueueConfig {
             ("min_backoff", !self.min_backoff.is_zero()),
         ];
         if let Some((argument, _)) = positive.iter().find(|(_, is_positive)| !is_positive) {
-            return Err((argument, "must be greater than zero".to_owned()));
+            return Err(ArgumentError::new(argument, "must be greater than zero"));
         }
         if self.min_shards > self.max_shards {
-            return Err((
+            return Err(ArgumentError::new(
                 "min_shards",
-                "must not be greater than max_shards".to_owned(),
+                "must not be greater than max_shards",
             ));
         }
         if self.min_backoff > self.max_backoff {
-            return Err((
+            return Err(ArgumentError::new(
                 "min_backoff",
-                "must not be greater than max_backoff".to_owned(),
+                "must not be greater than max_backoff",
             ));
         }
         Ok(())
@@ -404,11 +407,11 @@ impl QueueConfig {
 }
 
 impl MetadataConfig {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.max_samples_per_send {
-            0 => Err((
+            0 => Err(ArgumentError::new(
                 "max_samples_per_send",
-                "must be greater than zero".to_owned(),
+                "must be greater than zero",
             )),
             _ => Ok(()),
         }
@@ -420,14 +423,14 @@ const MIN_KEEPALIVE: Duration = Duration::from_secs(5 * 60);
 const MAX_KEEPALIVE: Duration = Duration::from_secs(8 * 3600);
 
 impl Wal {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.truncate_frequency.is_some_and(|time| time.is_zero()) {
-            return Err(("truncate_frequency", "must not be 0".to_owned()));
+            return Err(ArgumentError::new("truncate_frequency", "must not be 0"));
         }
         let min = self.min_keepalive_time.unwrap_or(MIN_KEEPALIVE);
         if self.max_keepalive_time.unwrap_or(MAX_KEEPALIVE) <= min {
             let why = "must be smaller than max_keepalive_time";
-            return Err(("min_keepalive_time", why.to_owned()));
+            return Err(ArgumentError::new("min_keepalive_time", why));
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use common::blocks::{
-    http_client::HttpClient,
+    http_client::{HttpClient, RequestError},
     push_endpoint::{no_answer, retry_attempt},
 };
 use engine::{
@@ -17,6 +17,7 @@ use engine::{
         Destination, Request, SendFuture, Verdict,
         classify::remote_write::{Answer, Judgement},
     },
+    graph::ComponentError,
     net::{client::Body, tenant::TENANT_HEADER},
     relabel::Rules,
 };
@@ -87,13 +88,12 @@ impl Backend {
         endpoint: &Endpoint,
         rules: BacklogRules,
         meters: EndpointMetrics,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         let mut client = endpoint.client();
         // Alloy's default for this component, because HTTP/2 would put all requests on one
         // connection.
         client.enable_http2.get_or_insert(false);
-        let said = |(argument, why)| format!("{argument} {why}");
-        let headers = endpoint.header_map().map_err(said)?;
+        let headers = endpoint.header_map()?;
         let names_tenant = headers.contains_key(TENANT_HEADER)
             || client
                 .http_headers
@@ -182,7 +182,7 @@ impl Backend {
         self.meters.shards.dec();
         let judgement = match answered {
             Ok(Ok(answer)) => answer.judge(),
-            Ok(Err(message)) => Judgement::Known(no_answer(&self.client, message).await),
+            Ok(Err(error)) => Judgement::Known(no_answer(&self.client, error).await),
             Err(_) => Judgement::Known(Verdict::no_answer(format!(
                 "{} did not respond within {:?}",
                 self.url, self.limit
@@ -197,7 +197,7 @@ impl Backend {
         made: &EncodedRequest,
         private: &HeaderMap,
         attempt: u32,
-    ) -> Result<Answer, String> {
+    ) -> Result<Answer, RequestError> {
         let (content_type, version) = match made.version {
             Version::V1 => ("application/x-protobuf", "0.1.0"),
             Version::V2 => (

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use common::{azure, google, sigv4::Signer};
+use engine::graph::ComponentError;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use syntax::Secret;
 use tokio::sync::Mutex;
@@ -151,7 +152,7 @@ impl AzureAd {
         azure::Identity::Environment { tenant }
     }
 
-    fn bank(&self) -> Result<azure::TokenSource, String> {
+    fn bank(&self) -> Result<azure::TokenSource, ComponentError> {
         // Azure Monitor's resource name ends in a slash.
         let (authority, monitor) = match self.cloud {
             Cloud::Public => (azure::AUTHORITY, "https://monitor.azure.com//.default"),
@@ -168,7 +169,11 @@ impl AzureAd {
             "" => monitor,
             scope => scope,
         };
-        azure::TokenSource::new(self.identity(), authority, &[scope.to_owned()])
+        Ok(azure::TokenSource::new(
+            self.identity(),
+            authority,
+            &[scope.to_owned()],
+        )?)
     }
 }
 
@@ -232,12 +237,12 @@ impl Identity {
                 Ok(headers)
             }
             (Err(_), Some((headers, _, until))) if now < *until => Ok(headers.clone()),
-            (Err(why), _) => Err(why),
+            (Err(error), _) => Err(error.to_string()),
         }
     }
 
     /// Fetches a new token, and returns its headers and expiry time.
-    async fn ask(&self) -> Result<(HeaderMap, SystemTime), String> {
+    async fn ask(&self) -> Result<(HeaderMap, SystemTime), ComponentError> {
         match self {
             Self::Aws(_) => Ok((HeaderMap::new(), SystemTime::now())),
             Self::Azure(bank, _) => {

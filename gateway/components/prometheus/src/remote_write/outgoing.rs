@@ -12,6 +12,7 @@ use std::{
 use common::{blocks::rule, clock};
 use engine::{
     batch::{Codec, Prometheus},
+    graph::ComponentError,
     relabel::{Rules, Scratch},
 };
 use protos::prometheus::{
@@ -81,7 +82,7 @@ impl EncodingOptions {
     ///
     /// # Errors
     /// Fails if a relabelling rule is invalid.
-    pub(super) fn new(arguments: &Arguments, endpoint: &Endpoint) -> Result<Self, String> {
+    pub(super) fn new(arguments: &Arguments, endpoint: &Endpoint) -> Result<Self, ComponentError> {
         let labels = arguments.external_labels.iter();
         let age = endpoint.queue_config.sample_age_limit;
         Ok(Self {

@@ -57,7 +57,8 @@ impl Exchange {
         if target.is_in_process() {
             return self.look(target, &headers, collector).await;
         }
-        let response = self.client.get(&target.url, &headers).await?;
+        let response = self.client.get(&target.url, &headers).await;
+        let response = response.map_err(|error| error.to_string())?;
         if response.status() != StatusCode::OK {
             return Err(format!("server returned HTTP status {}", response.status()).into());
         }

@@ -15,7 +15,7 @@ use common::{
 use engine::{
     batch::{Batch, Context, Origin, Payload, Prometheus},
     cluster::PeerRequest,
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
     relabel::Rules,
 };
 use http::{HeaderMap, HeaderValue, header};
@@ -229,12 +229,12 @@ impl Scraper for Job {
         target: &Resolved,
         collector: &mut Collector,
         time: i64,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         let result = self.scrape(target, collector, time).await;
         if let (Err(failure), Some(log)) = (&result, &self.failures) {
             log.write(&target.url.to_string(), &failure.message).await;
         }
-        result.map_err(|failure| failure.message)
+        Ok(result.map_err(|failure| failure.message)?)
     }
 
     async fn forward(

@@ -6,7 +6,7 @@ use common::{
     duration,
     scrape::target::{Resolved, address, given, owned, query, sort, url},
 };
-use engine::discovery::Target;
+use engine::{discovery::Target, graph::ComponentError};
 
 use super::Arguments;
 
@@ -28,21 +28,21 @@ pub(crate) fn one(
     arguments: &Arguments,
     job: Option<&str>,
     target: &Target,
-) -> Result<Resolved, String> {
+) -> Result<Resolved, ComponentError> {
     let address = address(target)?;
     let wrong = |why: &str| format!("{address}: {why}");
     let time = |name, default| match given(target, name) {
         None => Ok(default),
         Some(text) => syntax::parse_duration(text)
-            .or_else(|_| duration::parse(text))
             .ok()
+            .or_else(|| duration::parse(text).ok())
             .filter(|time: &Duration| !time.is_zero())
             .ok_or_else(|| wrong(&format!("{name} must be a duration greater than 0"))),
     };
     let interval = time("__scrape_interval__", arguments.scrape_interval)?;
     let timeout = time("__scrape_timeout__", arguments.scrape_timeout)?;
     if timeout > interval {
-        return Err(wrong("the scrape timeout is longer than the interval"));
+        return Err(wrong("the scrape timeout is longer than the interval").into());
     }
     let mut labels: BTreeMap<&str, &str> = target
         .iter()

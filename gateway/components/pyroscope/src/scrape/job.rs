@@ -16,7 +16,7 @@ use engine::{
     batch::{
         Batch, Codec, Content, Context, Labels, MemoryBudget, Payload, Profile, Pyroscope, offload,
     },
-    graph::{ComponentContext, Fanout},
+    graph::{ComponentContext, ComponentError, Fanout},
 };
 use http::HeaderMap;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
@@ -89,7 +89,7 @@ impl Job {
         }
     }
 
-    async fn fetch(&self, target: &Resolved) -> Result<Bytes, String> {
+    async fn fetch(&self, target: &Resolved) -> Result<Bytes, ComponentError> {
         let (headers, limit) = (HeaderMap::new(), target.timeout);
         let answer = self
             .client
@@ -98,7 +98,7 @@ impl Job {
         if head.status.is_success() {
             Ok(body)
         } else {
-            Err(format!("it answered {}", head.status))
+            Err(format!("it answered {}", head.status).into())
         }
     }
 }
@@ -148,7 +148,7 @@ impl Scraper for Job {
         target: &Resolved,
         memory: &mut Memory,
         _time: i64,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         memory.made = None;
         let profile = self.fetch(target).await?;
         let (budget, counted) = (self.memory.clone(), memory.counted);

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use common::scrape::target::{Resolved, address, given, owned, query, sort, url};
-use engine::discovery::Target;
+use engine::{discovery::Target, graph::ComponentError};
 
 use super::{
     Arguments,
@@ -28,7 +28,7 @@ pub(super) fn resolve(arguments: &Arguments) -> (Vec<Resolved>, Vec<String>) {
     sort(each)
 }
 
-fn one(arguments: &Arguments, target: &Target, kind: &Kind) -> Result<Resolved, String> {
+fn one(arguments: &Arguments, target: &Target, kind: &Kind) -> Result<Resolved, ComponentError> {
     let scheme = given(target, "__scheme__").unwrap_or(&arguments.scheme);
     let address = with_port(address(target)?, scheme);
     let service = service::name(target, "");

@@ -6,6 +6,7 @@ use common::blocks::push_endpoint::{PushEndpoint, Pusher};
 use engine::{
     batch::{Metadata, Tenant},
     delivery::{Destination, Refused, Request, SendFuture, Verdict, classify},
+    graph::ComponentError,
     net::{body::media_type, tenant::TENANT_HEADER},
 };
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header, uri::PathAndQuery};
@@ -47,7 +48,10 @@ impl Backend {
     ///
     /// # Errors
     /// A message that names the invalid argument.
-    pub(super) fn new(endpoint: &PushEndpoint, metrics: WriteMetrics) -> Result<Self, String> {
+    pub(super) fn new(
+        endpoint: &PushEndpoint,
+        metrics: WriteMetrics,
+    ) -> Result<Self, ComponentError> {
         let (headers, private) = (endpoint.headers.keys(), endpoint.client.http_headers.keys());
         let is_tenant = |name: &String| name.eq_ignore_ascii_case(TENANT_HEADER.as_str());
         Ok(Self {
@@ -66,7 +70,11 @@ impl Backend {
         };
         let url = match self.pusher.url() {
             Ok(url) => below(url, path),
-            Err(message) => return Verdict::Pause { message },
+            Err(error) => {
+                return Verdict::Pause {
+                    message: error.to_string(),
+                };
+            }
         };
         let Some(url) = url else {
             return Verdict::refused("invalid", format!("{path:?} is not a valid path"));
@@ -121,7 +129,10 @@ impl Destination for Backend {
     }
 
     fn ready(&self) -> Result<(), String> {
-        self.pusher.url().map(drop)
+        self.pusher
+            .url()
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
     fn lost(&self, _tenant: &Tenant, _reason: &str, items: u64, bytes: u64) {

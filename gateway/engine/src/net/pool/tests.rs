@@ -29,7 +29,7 @@ fn pool(dial: dial::Settings) -> Pool {
 }
 
 /// Sends a request, and waits until its connection is back in the pool.
-async fn ask(pool: &Pool, request: Request<Full<Bytes>>) -> Result<StatusCode, NoResponse> {
+async fn ask(pool: &Pool, request: Request<Full<Bytes>>) -> Result<StatusCode, NoResponseError> {
     let answered = async {
         let response = pool.send(request).await?;
         let status = response.status();

@@ -5,7 +5,7 @@ use http::HeaderValue;
 use syntax::Secret;
 
 use super::{
-    HttpClientArguments,
+    CredentialsError, HttpClientArguments, HttpClientError,
     credential::{Credential, check_exclusive},
     oauth2::OAuth2TokenSource,
 };
@@ -48,13 +48,16 @@ impl Authorization {
     fn check(&self) -> Result<(), ArgumentError> {
         let kind = self.kind.trim();
         if kind.eq_ignore_ascii_case("basic") {
-            return Err((
+            return Err(ArgumentError::new(
                 "type",
-                "cannot be \"Basic\"; use the basic_auth block".to_owned(),
+                "cannot be \"Basic\"; use the basic_auth block",
             ));
         }
         if HeaderValue::from_str(kind).is_err() {
-            return Err(("type", "is not a valid HTTP header value".to_owned()));
+            return Err(ArgumentError::new(
+                "type",
+                "is not a valid HTTP header value",
+            ));
         }
         check_exclusive(
             "credentials",
@@ -80,7 +83,7 @@ pub(super) enum Scheme {
 }
 
 impl Scheme {
-    pub(super) fn new(arguments: &HttpClientArguments) -> Result<Self, String> {
+    pub(super) fn new(arguments: &HttpClientArguments) -> Result<Self, HttpClientError> {
         if let Some(block) = &arguments.authorization {
             let kind = match block.kind.trim() {
                 "" => BEARER,
@@ -114,7 +117,7 @@ impl Scheme {
     ///
     /// # Errors
     /// Fails if a credentials file cannot be read or the token request fails.
-    pub(super) async fn header(&self) -> Result<Option<HeaderValue>, String> {
+    pub(super) async fn header(&self) -> Result<Option<HeaderValue>, CredentialsError> {
         let text = match self {
             Self::None => return Ok(None),
             Self::Word(word, credential) => {
@@ -130,8 +133,8 @@ impl Scheme {
             }
             Self::Token(token) => token.get().await?.expose().to_owned(),
         };
-        let mut value = HeaderValue::from_str(&text)
-            .map_err(|_| "credentials are not a valid HTTP header value".to_owned())?;
+        let mut value =
+            HeaderValue::from_str(&text).map_err(|_| CredentialsError::InvalidHeaderValue)?;
         value.set_sensitive(true);
         Ok(Some(value))
     }

@@ -11,10 +11,13 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, h
 use http_body_util::{BodyExt, Full};
 use tokio::time::timeout;
 
-use super::{HttpClientArguments, authorization::Scheme, headers, settings};
+use super::{
+    CredentialsError, HttpClientArguments, HttpClientError, RequestError, authorization::Scheme,
+    headers, settings,
+};
 
 /// Maximum number of redirects. Matches Prometheus.
-const REDIRECTS_MAX: usize = 10;
+pub(super) const REDIRECTS_MAX: usize = 10;
 
 /// An HTTP client for scraping, discovery and pushing. Cheap to clone.
 #[derive(Clone)]
@@ -60,7 +63,7 @@ impl HttpClient {
     ///
     /// # Errors
     /// Fails if a configured file is unreadable or invalid.
-    pub fn new(arguments: &HttpClientArguments) -> Result<Self, String> {
+    pub fn new(arguments: &HttpClientArguments) -> Result<Self, HttpClientError> {
         let settings = settings(
             arguments.proxy(),
             arguments.tls_config.as_ref(),
@@ -69,8 +72,7 @@ impl HttpClient {
         let shared = Shared {
             client: Client::new(settings),
             scheme: Scheme::new(arguments)?,
-            headers: headers("http_headers", &arguments.http_headers)
-                .map_err(|(argument, why)| format!("{argument} {why}"))?,
+            headers: headers("http_headers", &arguments.http_headers)?,
             follow_redirects: arguments.follow_redirects,
         };
         Ok(Self {
@@ -84,7 +86,7 @@ impl HttpClient {
     /// # Errors
     /// Fails if the credentials are missing or invalid.
     #[boxed]
-    pub async fn check_credentials(&self) -> Result<(), String> {
+    pub async fn check_credentials(&self) -> Result<(), CredentialsError> {
         self.shared.scheme.header().await.map(drop)
     }
 
@@ -94,7 +96,11 @@ impl HttpClient {
     /// # Errors
     /// Fails if the request fails or credentials are unavailable.
     #[boxed]
-    pub async fn get(&self, url: &Uri, headers: &HeaderMap) -> Result<Response<Body>, String> {
+    pub async fn get(
+        &self,
+        url: &Uri,
+        headers: &HeaderMap,
+    ) -> Result<Response<Body>, RequestError> {
         let options = RequestOptions::with(headers);
         self.send_with_redirects(Method::GET, url, &options, Bytes::new())
             .await
@@ -111,7 +117,7 @@ impl HttpClient {
         &self,
         request: Request<Bytes>,
         private: &HeaderMap,
-    ) -> Result<Response<Body>, String> {
+    ) -> Result<Response<Body>, RequestError> {
         let (head, body) = request.into_parts();
         let options = RequestOptions {
             headers: &head.headers,
@@ -133,7 +139,7 @@ impl HttpClient {
         private: &HeaderMap,
         limit: Duration,
         bytes_max: usize,
-    ) -> Result<Response<Bytes>, String> {
+    ) -> Result<Response<Bytes>, RequestError> {
         let url = request.uri().clone();
         read_whole(self.send(request, private), &url, limit, bytes_max).await
     }
@@ -144,7 +150,7 @@ impl HttpClient {
         url: &Uri,
         options: &RequestOptions<'_>,
         mut body: Bytes,
-    ) -> Result<Response<Body>, String> {
+    ) -> Result<Response<Body>, RequestError> {
         let mut url = url.clone();
         let first = url.clone();
         // Once a redirect leaves the original host, no later hop receives credentials.
@@ -177,9 +183,9 @@ impl HttpClient {
                 _ => return Ok(response),
             }
         }
-        Err(format!(
-            "{first} redirected more than {REDIRECTS_MAX} times"
-        ))
+        Err(RequestError::TooManyRedirects {
+            url: first.to_string(),
+        })
     }
 
     /// Sends one request without following redirects.
@@ -189,11 +195,10 @@ impl HttpClient {
         url: &Uri,
         options: &RequestOptions<'_>,
         is_trusted: bool,
-    ) -> Result<Response<Body>, String> {
+    ) -> Result<Response<Body>, RequestError> {
         let parts = (method.clone(), body.clone());
         let request = self.request(parts, url, options, is_trusted).await?;
-        let response = self.shared.client.open(request).await;
-        response.map_err(|error| error.to_string())
+        Ok(self.shared.client.open(request).await?)
     }
 
     /// Sends a GET request and reads the whole response within `limit` and `bytes_max`.
@@ -207,7 +212,7 @@ impl HttpClient {
         headers: &HeaderMap,
         limit: Duration,
         bytes_max: usize,
-    ) -> Result<Response<Bytes>, String> {
+    ) -> Result<Response<Bytes>, RequestError> {
         let options = self.get(url, headers);
         read_whole(options, url, limit, bytes_max).await
     }
@@ -224,7 +229,7 @@ impl HttpClient {
         body: Bytes,
         limit: Duration,
         bytes_max: usize,
-    ) -> Result<Response<Bytes>, String> {
+    ) -> Result<Response<Bytes>, RequestError> {
         let options = RequestOptions::with(headers);
         let answer = self.send_with_redirects(Method::POST, url, &options, body);
         read_whole(answer, url, limit, bytes_max).await
@@ -240,7 +245,7 @@ impl HttpClient {
         request: Request<Bytes>,
         limit: Duration,
         bytes_max: usize,
-    ) -> Result<Response<Bytes>, String> {
+    ) -> Result<Response<Bytes>, RequestError> {
         let (head, body) = request.into_parts();
         let options = RequestOptions::with(&head.headers);
         let answer = self.send_with_redirects(head.method, &head.uri, &options, body);
@@ -252,7 +257,7 @@ impl HttpClient {
     /// # Errors
     /// Fails if credentials are unavailable.
     #[boxed]
-    pub async fn authorization(&self) -> Result<Option<HeaderValue>, String> {
+    pub async fn authorization(&self) -> Result<Option<HeaderValue>, CredentialsError> {
         self.shared.scheme.header().await
     }
 
@@ -262,12 +267,11 @@ impl HttpClient {
         url: &Uri,
         options: &RequestOptions<'_>,
         is_trusted: bool,
-    ) -> Result<Request<Full<Bytes>>, String> {
+    ) -> Result<Request<Full<Bytes>>, RequestError> {
         let mut request = Request::builder()
             .method(method)
             .uri(url.clone())
-            .body(Full::new(body))
-            .map_err(|error| error.to_string())?;
+            .body(Full::new(body))?;
         let all = request.headers_mut();
         all.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
         all.extend(options.headers.clone());
@@ -289,25 +293,28 @@ impl HttpClient {
 
 /// Awaits a response and reads its body within `limit` and `bytes_max`.
 async fn read_whole(
-    options: impl Future<Output = Result<Response<Body>, String>>,
+    options: impl Future<Output = Result<Response<Body>, RequestError>>,
     url: &Uri,
     limit: Duration,
     bytes_max: usize,
-) -> Result<Response<Bytes>, String> {
+) -> Result<Response<Bytes>, RequestError> {
     let work = async {
         let response = options.await?;
         let (head, mut body) = response.into_parts();
         let mut bytes = BytesMut::new();
         while let Some(frame) = body.frame().await {
-            let frame =
-                frame.map_err(|error| format!("failed to read response from {url}: {error}"))?;
+            let frame = frame.map_err(|source| RequestError::Body {
+                url: url.to_string(),
+                source,
+            })?;
             let Ok(data) = frame.into_data() else {
                 continue;
             };
             if bytes.len() + data.len() > bytes_max {
-                return Err(format!(
-                    "response from {url} is larger than {bytes_max} bytes"
-                ));
+                return Err(RequestError::TooLarge {
+                    url: url.to_string(),
+                    bytes_max,
+                });
             }
             bytes.extend_from_slice(&data);
         }
@@ -315,7 +322,10 @@ async fn read_whole(
     };
     match timeout(limit, work).await {
         Ok(result) => result,
-        Err(_) => Err(format!("request to {url} timed out after {limit:?}")),
+        Err(_) => Err(RequestError::Timeout {
+            url: url.to_string(),
+            limit,
+        }),
     }
 }
 
@@ -333,14 +343,18 @@ fn may_receive_credentials(first: &Uri, other: &Uri) -> bool {
 }
 
 /// Returns the target of a redirect response.
-fn location(url: &Uri, response: &Response<Body>) -> Option<Result<Uri, String>> {
+fn location(url: &Uri, response: &Response<Body>) -> Option<Result<Uri, RequestError>> {
     let is_redirect = matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308);
     let location_value = response
         .headers()
         .get(header::LOCATION)
         .filter(|_| is_redirect)?;
     let location_value = location_value.to_str().unwrap_or_default();
-    Some(resolve(url, location_value).ok_or_else(|| format!("{url} redirected to an invalid URL")))
+    Some(
+        resolve(url, location_value).ok_or_else(|| RequestError::InvalidRedirect {
+            url: url.to_string(),
+        }),
+    )
 }
 
 /// Resolves `place` relative to `url`. Returns `None` unless the result is an HTTP or HTTPS URL.

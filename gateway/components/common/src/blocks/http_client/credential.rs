@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use syntax::Secret;
 
+use super::CredentialsError;
 use crate::ArgumentError;
 
 /// Maximum size of a secret file. Tokens are a few kilobytes at most, and every request reads the
 /// file.
-const FILE_BYTES_MAX: u64 = 64 << 10;
+pub(super) const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// The source of a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,24 +36,20 @@ impl Credential {
     ///
     /// # Errors
     /// Fails if the file cannot be read.
-    pub(super) async fn read(&self) -> Result<Secret, String> {
+    pub(super) async fn read(&self) -> Result<Secret, CredentialsError> {
         let path = match self {
             Self::Text(secret) => return Ok(secret.clone()),
             Self::File(path) => path,
         };
-        let failed = |why: String| format!("cannot read {}: {why}", path.display());
-        let length = tokio::fs::metadata(path)
-            .await
-            .map_err(|error| failed(error.to_string()))?
-            .len();
+        let failed = |source| CredentialsError::Read {
+            path: path.clone(),
+            source,
+        };
+        let length = tokio::fs::metadata(path).await.map_err(failed)?.len();
         if length > FILE_BYTES_MAX {
-            return Err(failed(format!(
-                "file is larger than {FILE_BYTES_MAX} bytes"
-            )));
+            return Err(CredentialsError::FileTooLarge { path: path.clone() });
         }
-        let text = tokio::fs::read_to_string(path)
-            .await
-            .map_err(|error| failed(error.to_string()))?;
+        let text = tokio::fs::read_to_string(path).await.map_err(failed)?;
         Ok(Secret::new(text.trim()))
     }
 }
@@ -70,7 +67,7 @@ pub(super) fn check_exclusive(
 ) -> Result<(), ArgumentError> {
     if given(text).is_some() && !file.is_empty() {
         let why = format!("and {argument}_file are mutually exclusive; set only one");
-        Err((argument, why))
+        Err(ArgumentError::new(argument, why))
     } else {
         Ok(())
     }

@@ -18,7 +18,7 @@ use syntax::Secret;
 use tokio::time::Instant;
 
 use super::{
-    ProxyArguments, TlsConfig,
+    CredentialsError, HttpClientError, ProxyArguments, TlsConfig, TokenError,
     credential::{Credential, check_exclusive, given},
     settings, url,
 };
@@ -93,7 +93,7 @@ pub struct OAuth2 {
 
 impl OAuth2 {
     fn check(&self) -> Result<(), ArgumentError> {
-        let missing = |argument| Err((argument, "is required".to_owned()));
+        let missing = |argument| Err(ArgumentError::new(argument, "is required"));
         if self.client_id.is_empty() {
             return missing("client_id");
         }
@@ -103,7 +103,7 @@ impl OAuth2 {
         if self.token_url.is_empty() {
             return missing("token_url");
         }
-        url(&self.token_url).map_err(|why| ("token_url", why))?;
+        url(&self.token_url).map_err(|why| ArgumentError::new("token_url", why))?;
         check_exclusive(
             "client_secret",
             self.client_secret.as_ref(),
@@ -172,9 +172,9 @@ struct TokenResponse {
 }
 
 impl OAuth2TokenSource {
-    pub(super) fn new(block: &OAuth2) -> Result<Self, String> {
+    pub(super) fn new(block: &OAuth2) -> Result<Self, HttpClientError> {
         let settings = settings(block.proxy(), block.tls_config.as_ref(), true)
-            .map_err(|error| format!("oauth2: {error}"))?;
+            .map_err(|error| HttpClientError::OAuth2(Box::new(error)))?;
         let mut form = BTreeMap::from([("grant_type".to_owned(), "client_credentials".to_owned())]);
         if !block.scopes.is_empty() {
             form.insert("scope".to_owned(), block.scopes.join(" "));
@@ -182,7 +182,7 @@ impl OAuth2TokenSource {
         form.extend(block.endpoint_params.clone());
         Ok(Self {
             client: Client::new(settings),
-            url: url(&block.token_url).map_err(|why| format!("oauth2: token_url {why}"))?,
+            url: url(&block.token_url).map_err(HttpClientError::TokenUrl)?,
             id: block.client_id.clone(),
             secret: Credential::new(block.client_secret.as_ref(), &block.client_secret_file),
             form,
@@ -196,7 +196,7 @@ impl OAuth2TokenSource {
     ///
     /// # Errors
     /// Fails if the token request fails.
-    pub(super) async fn get(&self) -> Result<Secret, String> {
+    pub(super) async fn get(&self) -> Result<Secret, CredentialsError> {
         if let Some(authorization) = self.cached() {
             return Ok(authorization);
         }
@@ -205,8 +205,10 @@ impl OAuth2TokenSource {
             return Ok(authorization);
         }
         let given = self.request_token().await;
-        let given =
-            given.map_err(|why| format!("failed to get a token from {}: {why}", self.url))?;
+        let given = given.map_err(|error| CredentialsError::Token {
+            url: self.url.to_string(),
+            source: Box::new(error),
+        })?;
         let since = Instant::now();
         let lifetime = given.lifetime();
         let authorization = given.authorization();
@@ -233,27 +235,27 @@ impl OAuth2TokenSource {
     }
 
     /// Requests a token, detecting which authentication style the server accepts.
-    async fn request_token(&self) -> Result<TokenResponse, String> {
+    async fn request_token(&self) -> Result<TokenResponse, TokenError> {
         let secret = self.secret.read().await?;
         let known = *lock(&self.style);
         let first = known.unwrap_or(AuthStyle::Header);
-        let mut given = self.post(&secret, first).await?;
+        let mut given = self.post(&secret, first).await;
         let mut style = first;
-        if given.is_err() && known.is_none() {
+        if known.is_none() && given.as_ref().is_err_and(TokenError::is_response) {
             style = AuthStyle::Form;
-            given = self.post(&secret, style).await?;
+            given = self.post(&secret, style).await;
         }
-        *lock(&self.style) = given.is_ok().then_some(style);
+        match &given {
+            Ok(_) => *lock(&self.style) = Some(style),
+            Err(error) if error.is_response() => *lock(&self.style) = None,
+            // Without a response, nothing is known about the style.
+            Err(_) => {}
+        }
         given
     }
 
-    /// Sends one token request. The outer error is a transport failure; the inner one is a
-    /// rejection.
-    async fn post(
-        &self,
-        secret: &Secret,
-        style: AuthStyle,
-    ) -> Result<Result<TokenResponse, String>, String> {
+    /// Sends one token request.
+    async fn post(&self, secret: &Secret, style: AuthStyle) -> Result<TokenResponse, TokenError> {
         let mut form = self.form.clone();
         let mut request = Request::post(self.url.clone())
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
@@ -267,8 +269,8 @@ impl OAuth2TokenSource {
             AuthStyle::Header => {
                 let (name, word) = (encode(&self.id), encode(secret.expose()));
                 let text = format!("Basic {}", STANDARD.encode(format!("{name}:{word}")));
-                let mut value = HeaderValue::from_str(&text)
-                    .map_err(|_| "client secret is not a valid HTTP header value".to_owned())?;
+                let mut value =
+                    HeaderValue::from_str(&text).map_err(|_| TokenError::InvalidSecret)?;
                 value.set_sensitive(true);
                 request = request.header(header::AUTHORIZATION, value);
             }
@@ -276,19 +278,14 @@ impl OAuth2TokenSource {
         let pairs = form.iter();
         let pairs = pairs.map(|(name, value)| format!("{}={}", encode(name), encode(value)));
         let form = pairs.collect::<Vec<_>>().join("&");
-        let request = request
-            .body(Full::new(Bytes::from(form)))
-            .map_err(|error| error.to_string())?;
-        let answer = self.client.send(request, TOKEN_TIMEOUT).await;
-        Ok(TokenResponse::read(
-            &answer.map_err(|error| error.to_string())?,
-        ))
+        let request = request.body(Full::new(Bytes::from(form)))?;
+        TokenResponse::read(&self.client.send(request, TOKEN_TIMEOUT).await?)
     }
 }
 
 impl TokenResponse {
     /// Parses a token response.
-    fn read(answer: &Answer) -> Result<Self, String> {
+    fn read(answer: &Answer) -> Result<Self, TokenError> {
         let given = match serde_json::from_slice(&answer.body) {
             Ok(serde_json::Value::Object(fields)) => Self::from_json(&fields),
             _ => Self::from_form(&String::from_utf8_lossy(&answer.body)),
@@ -303,9 +300,12 @@ impl TokenResponse {
             .map(|words| words.chars().take(ERROR_CHARS_MAX).collect::<String>())
             .collect();
         Err(match (words.is_empty(), status.is_success()) {
-            (false, _) => format!("server returned {status}: {}", words.join(": ")),
-            (true, true) => "response has no access_token".to_owned(),
-            (true, false) => format!("server returned {status}"),
+            (false, _) => TokenError::Rejected {
+                status,
+                reason: words.join(": "),
+            },
+            (true, true) => TokenError::NoToken,
+            (true, false) => TokenError::Status(status),
         })
     }
 
@@ -428,7 +428,7 @@ mod tests {
             (200, "{}", "no access_token"),
             (500, "<html>", "500 Internal Server Error"),
         ] {
-            let error = answer(status, body).err().unwrap();
+            let error = answer(status, body).err().unwrap().to_string();
             assert!(error.contains(why), "{error}");
         }
     }

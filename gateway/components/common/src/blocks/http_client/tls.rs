@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use engine::net::{
     client_certificates::ClientCertificates,
-    tls::{ClientTls, ServerTls, Settings, left_out},
+    tls::{ClientTls, ServerTls, Settings, TlsError, left_out},
 };
 use syntax::Secret;
 
@@ -12,6 +12,17 @@ use crate::{
     ArgumentError,
     tls::{check, pem},
 };
+
+/// An invalid `tls_config` block.
+#[derive(Debug, thiserror::Error)]
+#[error("tls_config: {0}")]
+pub struct TlsConfigError(#[source] Box<TlsError>);
+
+impl TlsConfigError {
+    fn new(source: TlsError) -> Self {
+        Self(Box::new(source))
+    }
+}
 
 /// How often certificate files are checked for changes. Alloy checks on every request.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,10 +65,13 @@ impl TlsConfig {
     ///
     /// # Errors
     /// The message names the invalid argument or file.
-    pub fn client(&self, protocols: &'static [&'static str]) -> Result<Arc<ClientTls>, String> {
+    pub fn client(
+        &self,
+        protocols: &'static [&'static str],
+    ) -> Result<Arc<ClientTls>, TlsConfigError> {
         ClientTls::new(self.settings(), self.insecure_skip_verify, protocols)
             .map(Arc::new)
-            .map_err(|error| format!("tls_config: {error}"))
+            .map_err(TlsConfigError::new)
     }
 
     /// Loads the certificates for a server. If CAs are configured, clients must present a
@@ -65,7 +79,7 @@ impl TlsConfig {
     ///
     /// # Errors
     /// The message names the invalid argument or file.
-    pub fn server(&self) -> Result<ServerTls, String> {
+    pub fn server(&self) -> Result<ServerTls, TlsConfigError> {
         let clients = match pem((&self.ca_file, &self.ca_pem)) {
             None => ClientCertificates::Unasked,
             authorities => ClientCertificates::Checked {
@@ -73,8 +87,7 @@ impl TlsConfig {
                 authorities,
             },
         };
-        ServerTls::new(self.settings(), clients, &[])
-            .map_err(|error| format!("tls_config: {error}"))
+        ServerTls::new(self.settings(), clients, &[]).map_err(TlsConfigError::new)
     }
 
     /// Returns the arguments that are set but apply only to clients.
@@ -131,13 +144,18 @@ impl TlsConfig {
         let certificate = written("cert_file", &self.cert_file, "cert_pem");
         let key = written("key_file", &self.key_file, "key_pem");
         match (has(1), has(2)) {
-            (true, false) => return Err((certificate, "requires key_file or key_pem".to_owned())),
-            (false, true) => return Err((key, "requires cert_file or cert_pem".to_owned())),
+            (true, false) => {
+                return Err(ArgumentError::new(
+                    certificate,
+                    "requires key_file or key_pem",
+                ));
+            }
+            (false, true) => return Err(ArgumentError::new(key, "requires cert_file or cert_pem")),
             _ => {}
         }
         match self.min_version.as_str() {
             "" | "TLS10" | "TLS11" | "TLS12" | "TLS13" => Ok(()),
-            _ => Err(("min_version", "must be TLS12 or TLS13".to_owned())),
+            _ => Err(ArgumentError::new("min_version", "must be TLS12 or TLS13")),
         }
     }
 }

@@ -1,31 +1,46 @@
 //! Parses and validates request URLs.
 
 use engine::net::url::without_account;
-use http::Uri;
+use http::{Uri, uri::InvalidUri};
 
 use super::{BasicAuth, HttpClientArguments};
+
+/// An invalid request URL. The message reads on from the argument's name.
+#[derive(Debug, thiserror::Error)]
+pub enum UrlError {
+    /// It cannot be parsed.
+    #[error("is not a valid URL: expected http://host:port/path")]
+    Malformed(#[source] InvalidUri),
+    /// The scheme is missing, or is neither HTTP nor HTTPS.
+    #[error("must start with http:// or https://")]
+    Scheme,
+    /// The host is missing.
+    #[error("has no host")]
+    NoHost,
+    /// It contains credentials, which would appear in logs.
+    #[error("must not contain a username; use basic_auth")]
+    HasUsername,
+}
 
 /// Parses an HTTP or HTTPS URL without credentials.
 ///
 /// # Errors
-/// The message is meant to follow the argument's name.
-pub fn url(text: &str) -> Result<Uri, String> {
+/// Fails if it is anything else.
+pub fn url(text: &str) -> Result<Uri, UrlError> {
     let uri = address(text)?;
     match without_account(&uri) {
-        (_, Some(_)) => Err("must not contain a username; use basic_auth".to_owned()),
+        (_, Some(_)) => Err(UrlError::HasUsername),
         _ => Ok(uri),
     }
 }
 
-fn address(text: &str) -> Result<Uri, String> {
-    let uri: Uri = text
-        .parse()
-        .map_err(|_| "is not a valid URL: expected http://host:port/path".to_owned())?;
+fn address(text: &str) -> Result<Uri, UrlError> {
+    let uri: Uri = text.parse().map_err(UrlError::Malformed)?;
     if !matches!(uri.scheme_str(), Some("http" | "https")) {
-        return Err("must start with http:// or https://".to_owned());
+        return Err(UrlError::Scheme);
     }
     match uri.host() {
-        None | Some("") => Err("has no host".to_owned()),
+        None | Some("") => Err(UrlError::NoHost),
         _ => Ok(uri),
     }
 }
@@ -37,7 +52,7 @@ impl HttpClientArguments {
     ///
     /// # Errors
     /// See [`url()`].
-    pub fn at(&self, text: &str) -> Result<(Uri, Self), String> {
+    pub fn at(&self, text: &str) -> Result<(Uri, Self), UrlError> {
         let (uri, account) = without_account(&address(text)?);
         let mut arguments = self.clone();
         if let Some(account) = account.filter(|_| self.oauth2.is_none()) {

@@ -5,7 +5,7 @@ use syntax::Secret;
 
 use crate::{
     ArgumentError,
-    blocks::server_tls::{self, ClientAuthType},
+    blocks::server_tls::{self, ClientAuthType, ServerTlsError},
 };
 
 /// TLS settings of a server.
@@ -50,7 +50,7 @@ impl Tls {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.client_ca.is_some() && self.client_ca_pem.is_some() {
             let reason = "and client_ca_pem are aliases; set only one";
-            return Err(("client_ca", reason.to_owned()));
+            return Err(ArgumentError::new("client_ca", reason));
         }
         self.common().check()
     }
@@ -63,7 +63,7 @@ impl Tls {
     ///
     /// # Errors
     /// The message names the invalid argument or file.
-    pub fn server(&self) -> Result<ServerTls, String> {
+    pub fn server(&self) -> Result<ServerTls, ServerTlsError> {
         self.common().server()
     }
 

@@ -59,7 +59,9 @@ fn later(args: Args<'_>, is_strict: bool) -> CallResult {
 fn parsed(args: Args<'_>) -> Result<Zoned, String> {
     let zone = TimeZone::system();
     let layout = Layout::new(args[0].text()?);
-    let nanoseconds = layout.parse(args[1].text()?, &zone, clock::timestamp())?;
+    let nanoseconds = layout
+        .parse(args[1].text()?, &zone, clock::timestamp())
+        .map_err(|error| error.to_string())?;
     let time = Timestamp::from_nanosecond(nanoseconds.into()).map_err(|error| error.to_string())?;
     Ok(time.to_zoned(zone))
 }

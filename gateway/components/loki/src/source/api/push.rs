@@ -86,7 +86,8 @@ pub(super) fn read_protobuf(body: &[u8]) -> Push {
                 .collect(),
         });
         let labels = String::from_utf8_lossy(stream.labels());
-        push.add(labels::read(&labels), entries.collect());
+        let labels = labels::read(&labels).map_err(|error| error.to_string());
+        push.add(labels, entries.collect());
     }
     push
 }
@@ -103,7 +104,7 @@ pub(super) fn read_json(body: &[u8]) -> Result<Push, String> {
     let mut push = Push::default();
     for stream in request.streams.unwrap_or_default() {
         let labels = match stream.labels {
-            Some(text) => labels::read(&text),
+            Some(text) => labels::read(&text).map_err(|error| error.to_string()),
             None => stream.stream.unwrap_or_default().labels(),
         };
         let new = stream.values.unwrap_or_default().into_iter().flatten();

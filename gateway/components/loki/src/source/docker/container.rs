@@ -6,6 +6,7 @@ use bollard::{errors::Error, query_parameters::InspectContainerOptions};
 use engine::{
     batch::Entry,
     discovery::Target,
+    graph::ComponentError,
     net::{client::Body, dial::sentence},
 };
 use http_body_util::BodyExt;
@@ -62,7 +63,11 @@ impl<'w> Container<'w> {
     ///
     /// # Errors
     /// Fails if the positions cannot be loaded from the WAL.
-    pub(super) fn new(shared: &'w SharedState, id: &str, target: &Target) -> Result<Self, String> {
+    pub(super) fn new(
+        shared: &'w SharedState,
+        id: &str,
+        target: &Target,
+    ) -> Result<Self, wal::Error> {
         let stream_state = |name: &str| {
             let arguments = &shared.component.arguments;
             let mut labels =
@@ -89,7 +94,7 @@ impl<'w> Container<'w> {
                 position.set([seconds.saturating_mul(NANOSECONDS), 0]);
             }
             let pending = Pending::new(shared.outlet.clone(), (*labels).clone(), position);
-            Ok::<_, String>(Some(StreamState {
+            Ok::<_, wal::Error>(Some(StreamState {
                 key,
                 pending,
                 seen: ResumeFilter::default(),
@@ -131,7 +136,7 @@ impl<'w> Container<'w> {
                 }
                 Err(why) => Err(why),
             };
-            match read {
+            match read.map_err(|error| error.to_string()) {
                 Ok(()) => last_error.clear(),
                 Err(why) if why == last_error => {}
                 Err(why) => {
@@ -144,7 +149,7 @@ impl<'w> Container<'w> {
     }
 
     /// Inspects the container. Returns `None` if it does not exist.
-    async fn inspect(&self) -> Result<Option<ContainerState>, String> {
+    async fn inspect(&self) -> Result<Option<ContainerState>, ComponentError> {
         let component = &self.shared.component;
         let limit = component.arguments.refresh_interval;
         let engine = component.host.connect(&component.client, limit)?;
@@ -155,7 +160,7 @@ impl<'w> Container<'w> {
             Err(Error::DockerResponseServerError {
                 status_code: 404, ..
             }) => Ok(None),
-            Err(error) => Err(sentence(error)),
+            Err(error) => Err(sentence(error).into()),
             Ok(found) => {
                 let state = found.state.unwrap_or_default();
                 Ok(Some(ContainerState {
@@ -172,7 +177,7 @@ impl<'w> Container<'w> {
 
     /// Reads from the saved positions to the end of the log. For a running container, that is until
     /// it stops.
-    async fn read(&mut self, has_terminal: bool) -> Result<(), String> {
+    async fn read(&mut self, has_terminal: bool) -> Result<(), ComponentError> {
         for stream_state in self.streams.iter_mut().flatten() {
             stream_state.begin();
         }
@@ -183,7 +188,7 @@ impl<'w> Container<'w> {
             .open(&component.client, &self.path(), limit)
             .await?;
         if !response.status().is_success() {
-            return Err(format!("Docker daemon returned {}", response.status()));
+            return Err(format!("Docker daemon returned {}", response.status()).into());
         }
         let mut body = response.into_body();
         let mut output = LogDecoder::new(has_terminal);

@@ -11,7 +11,7 @@ use common::{
 };
 use engine::{
     batch::Loki,
-    graph::{ComponentContext, Health},
+    graph::{ComponentContext, ComponentError, Health},
     relabel::Rules,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::CONTENT_TYPE};
@@ -77,7 +77,7 @@ pub(super) async fn run(
     rules: &Rules,
     forward_to: &[LogsReceiver],
     stop: &CancellationToken,
-) -> Result<(), String> {
+) -> Result<(), ComponentError> {
     let subscription = Subscription::new(pull)?;
     let most = pull.limit.as_ref();
     let most = most.map_or(1000, |limit| limit.max_outstanding_messages.max(1));
@@ -100,9 +100,7 @@ pub(super) async fn run(
             () = stop.cancelled() => return Ok(()),
             asked = subscription.call("pull", body) => asked,
         };
-        let read = asked.and_then(|body| {
-            serde_json::from_slice::<PullResponse>(&body).map_err(|error| error.to_string())
-        });
+        let read = asked.and_then(|body| Ok(serde_json::from_slice::<PullResponse>(&body)?));
         let messages = match read {
             Ok(response) => response.received_messages,
             Err(why) => {
@@ -156,7 +154,7 @@ pub(super) async fn run(
 }
 
 impl Subscription {
-    fn new(pull: &Pull) -> Result<Self, String> {
+    fn new(pull: &Pull) -> Result<Self, ComponentError> {
         let emulator = env::var("PUBSUB_EMULATOR_HOST").ok();
         let emulator = emulator.filter(|host| !host.is_empty());
         let place = match &emulator {
@@ -178,7 +176,7 @@ impl Subscription {
         })
     }
 
-    async fn call(&self, method: &str, body: serde_json::Value) -> Result<Bytes, String> {
+    async fn call(&self, method: &str, body: serde_json::Value) -> Result<Bytes, ComponentError> {
         let address = format!("{}:{method}", self.url);
         let url: Uri = address
             .parse()
@@ -199,7 +197,7 @@ impl Subscription {
                 let message = response.body();
                 let message = String::from_utf8_lossy(&message[..message.len().min(500)]);
                 let message = message.split_whitespace().collect::<Vec<_>>().join(" ");
-                Err(format!("{url} returned {status}: {message}"))
+                Err(format!("{url} returned {status}: {message}").into())
             }
         }
     }

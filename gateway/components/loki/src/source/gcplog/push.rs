@@ -11,7 +11,7 @@ use common::{
 };
 use engine::{
     batch::{Batch, Context, Loki, Payload, Refusal, Signal},
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
     net::answer::{Answer, only_post, plain, refuse},
     relabel::Rules,
 };
@@ -63,7 +63,7 @@ pub(super) async fn run(
     rules: &Rules,
     forward_to: &[LogsReceiver],
     stop: CancellationToken,
-) -> Result<(), String> {
+) -> Result<(), ComponentError> {
     let outputs = fanout(forward_to).of(ctx);
     let tenant = Tenant {
         header: "X-Scope-OrgID".to_owned(),

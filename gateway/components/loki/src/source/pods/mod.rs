@@ -12,7 +12,11 @@ use std::{
 };
 
 use common::{clock, kubernetes::ServerArguments, scrape::status::moment, sharding::Clustering};
-use engine::{cluster::LoadMeter, discovery::Target, graph::ComponentContext};
+use engine::{
+    cluster::LoadMeter,
+    discovery::Target,
+    graph::{ComponentContext, ComponentError},
+};
 use kube::Client;
 use syntax::{Object, Value};
 use tokio::sync::Semaphore;
@@ -94,7 +98,7 @@ impl TailerState {
         &self,
         ctx: &ComponentContext,
         options: TailerOptions<'_>,
-    ) -> Result<Readers<PodLogSource, 3>, String> {
+    ) -> Result<Readers<PodLogSource, 3>, ComponentError> {
         let server = Some(options.server.clone());
         let before = std::mem::replace(&mut *lock(&self.server), server.clone());
         if before != server {

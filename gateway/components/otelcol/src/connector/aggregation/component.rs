@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use connectors::Aggregate;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use protos::Signal;
 use tokio_util::sync::CancellationToken;
@@ -56,7 +56,7 @@ impl<A: AggregationArguments> graph::Component for Component<A> {
     type Arguments = A;
     type Exports = Exports;
 
-    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let output = arguments.output().outputs(&ctx);
         let output = Arc::new(output.of(Signal::Metrics).clone());
         let (settings, interval) = (arguments.settings(&ctx), arguments.interval());
@@ -76,7 +76,7 @@ impl<A: AggregationArguments> graph::Component for Component<A> {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         Ok(self.aggregation.run(stop).await?)
     }
 }

@@ -197,39 +197,44 @@ impl SendingQueue {
 
     fn check(&self) -> Result<(), ArgumentError> {
         if let Some(storage) = &self.storage {
-            storage
-                .storage()
-                .map_err(|reason| ("storage", format!("cannot be used: {reason}")))?;
+            storage.storage().map_err(|reason| {
+                ArgumentError::new("storage", format!("cannot be used: {reason}"))
+            })?;
         }
         self.check_sizes()
-            .map_err(|(field, reason)| (field, reason.to_owned()))
     }
 
-    fn check_sizes(&self) -> Result<(), (&'static str, &'static str)> {
+    fn check_sizes(&self) -> Result<(), ArgumentError> {
         if !self.enabled {
             return Ok(());
         }
         if !(1..=CONSUMERS_MAX).contains(&self.num_consumers) {
-            return Err(("num_consumers", "must be between 1 and 10000"));
+            return Err(ArgumentError::new(
+                "num_consumers",
+                "must be between 1 and 10000",
+            ));
         }
         if self.queue_size == Some(0) {
-            return Err(("queue_size", "must be greater than 0"));
+            return Err(ArgumentError::new("queue_size", "must be greater than 0"));
         }
         if self.budget_bytes.is_some_and(|size| size.bytes() == 0) {
-            return Err(("budget_bytes", "must be greater than 0"));
+            return Err(ArgumentError::new("budget_bytes", "must be greater than 0"));
         }
         if self.budget_age.is_some_and(|age| age < BUDGET_AGE_MIN) {
-            return Err(("budget_age", "must be at least \"1s\""));
+            return Err(ArgumentError::new("budget_age", "must be at least \"1s\""));
         }
         if self.waits_for_room() && self.on_full == OnFullName::DropOldest {
             let reason = "cannot be used with on_full = \"drop_oldest\", which never blocks";
-            return Err(("block_on_overflow", reason));
+            return Err(ArgumentError::new("block_on_overflow", reason));
         }
         if let (Some(size), Some(batch)) = (self.queue_size, &self.batch)
             && self.sizer == batch.sizer
             && batch.min_size > size
         {
-            return Err(("queue_size", "must not be less than batch.min_size"));
+            return Err(ArgumentError::new(
+                "queue_size",
+                "must not be less than batch.min_size",
+            ));
         }
         Ok(())
     }
@@ -262,15 +267,24 @@ impl QueueBatch {
         (self.sizer == Sizer::Bytes).then_some(bytes.max(1))
     }
 
-    fn check(&self) -> Result<(), (&'static str, &'static str)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.sizer == Sizer::Requests {
-            return Err(("sizer", "must be \"items\" or \"bytes\""));
+            return Err(ArgumentError::new(
+                "sizer",
+                "must be \"items\" or \"bytes\"",
+            ));
         }
         if self.flush_timeout.is_zero() {
-            return Err(("flush_timeout", "must be greater than 0"));
+            return Err(ArgumentError::new(
+                "flush_timeout",
+                "must be greater than 0",
+            ));
         }
         if (1..self.min_size).contains(&self.max_size()) {
-            return Err(("max_size", "must not be less than min_size"));
+            return Err(ArgumentError::new(
+                "max_size",
+                "must not be less than min_size",
+            ));
         }
         Ok(())
     }

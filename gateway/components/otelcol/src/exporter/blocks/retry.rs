@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use common::ArgumentError;
 use engine::delivery::Retry;
 
 /// Configures retries of failed requests.
@@ -42,12 +43,15 @@ impl RetryOnFailure {
         }
     }
 
-    fn check(&self) -> Result<(), (&'static str, &'static str)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.multiplier.is_nan() || self.multiplier <= 1.0 {
-            return Err(("multiplier", "must be greater than 1.0"));
+            return Err(ArgumentError::new("multiplier", "must be greater than 1.0"));
         }
         if !(0.0..=1.0).contains(&self.randomization_factor) {
-            return Err(("randomization_factor", "must be between 0 and 1"));
+            return Err(ArgumentError::new(
+                "randomization_factor",
+                "must be between 0 and 1",
+            ));
         }
         Ok(())
     }

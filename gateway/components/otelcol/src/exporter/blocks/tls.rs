@@ -6,7 +6,10 @@ use common::{
     ArgumentError,
     tls::{self, Tpm, pem},
 };
-use engine::net::tls::{ClientTls, Settings, left_out};
+use engine::{
+    graph::ComponentError,
+    net::tls::{ClientTls, Settings, left_out},
+};
 use syntax::Secret;
 
 /// TLS settings for the connection to the server.
@@ -74,6 +77,7 @@ pub struct ClientTlsBlock {
 /// Names the missing file.
 pub fn ready(tls: Option<&Arc<ClientTls>>) -> Result<(), String> {
     tls.map_or(Ok(()), |tls| tls.config().map(drop))
+        .map_err(|error| error.to_string())
 }
 
 impl ClientTlsBlock {
@@ -82,7 +86,10 @@ impl ClientTlsBlock {
     ///
     /// # Errors
     /// Fails with a message that names the invalid argument or file.
-    pub fn client(&self, protocols: &'static [&'static str]) -> Result<Arc<ClientTls>, String> {
+    pub fn client(
+        &self,
+        protocols: &'static [&'static str],
+    ) -> Result<Arc<ClientTls>, ComponentError> {
         let key_pem = self.key_pem.as_ref().map_or("", Secret::expose);
         let settings = Settings {
             ca: pem((&self.ca_file, &self.ca_pem)),
@@ -95,7 +102,10 @@ impl ClientTlsBlock {
             curves: self.curve_preferences.clone(),
             reload_interval: self.reload_interval,
         };
-        ClientTls::awaiting_files(settings, self.insecure_skip_verify, protocols).map(Arc::new)
+        Ok(
+            ClientTls::awaiting_files(settings, self.insecure_skip_verify, protocols)
+                .map(Arc::new)?,
+        )
     }
 
     /// Returns `server_name`, if it is set.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use common::{ArgumentError, kubernetes::Service};
-use engine::discovery::join_host_port;
+use engine::{discovery::join_host_port, graph::ComponentError};
 use tokio::{
     net::lookup_host,
     time::{sleep, timeout},
@@ -112,9 +112,9 @@ impl Resolver {
                 dns: None,
                 kubernetes: None,
                 ..
-            } => Err((
+            } => Err(ArgumentError::new(
                 "static",
-                "or dns or kubernetes must be set: no resolver is configured".to_owned(),
+                "or dns or kubernetes must be set: no resolver is configured",
             )),
             _ => Ok(()),
         }
@@ -141,7 +141,7 @@ impl Resolver {
     pub(super) async fn follow(
         &self,
         mut found: impl FnMut(Result<BTreeSet<String>, String>) + Send,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         if let Some(kubernetes) = &self.kubernetes {
             let service = Service::new(&kubernetes.service);
             let with_ports = |hosts: BTreeSet<String>| kubernetes.backends(&hosts);
@@ -164,7 +164,10 @@ impl Resolver {
 impl Static {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.hostnames.is_empty() {
-            Err(("hostnames", "must name at least one backend".to_owned()))
+            Err(ArgumentError::new(
+                "hostnames",
+                "must name at least one backend",
+            ))
         } else {
             Ok(())
         }
@@ -173,7 +176,7 @@ impl Static {
 
 impl Dns {
     fn check(&self) -> Result<(), ArgumentError> {
-        let refuse = |argument, why: &str| Err((argument, why.to_owned()));
+        let refuse = |argument, why: &str| Err(ArgumentError::new(argument, why));
         if self.hostname.is_empty() {
             return refuse("hostname", "must not be empty");
         }
@@ -217,7 +220,7 @@ impl AwsCloudMap {
     fn check(&self) -> Result<(), ArgumentError> {
         let why =
             "of aws_cloud_map is not supported; use dns with the service's Cloud Map DNS name";
-        Err(("namespace", why.to_owned()))
+        Err(ArgumentError::new("namespace", why))
     }
 }
 

@@ -10,6 +10,7 @@ use common::blocks::{
 };
 use engine::{
     batch::{Codec, Metadata},
+    graph::{ComponentError, ErrorContext},
     net::grpc_client::Fault,
 };
 use http::{HeaderMap, StatusCode, Uri, uri::PathAndQuery};
@@ -68,14 +69,17 @@ impl Source {
     ///
     /// # Errors
     /// Fails with a message that names the invalid argument.
-    pub(super) fn remote(&self) -> Result<Option<Remote>, String> {
+    pub(super) fn remote(&self) -> Result<Option<Remote>, ComponentError> {
         let Some(client) = &self.remote else {
             return Ok(None);
         };
-        let wrong = |error| format!("source.remote: {error}");
         Ok(Some(Remote {
-            backend: Backend::to(client, TIMEOUT).map_err(wrong)?,
-            codec: client.connection.compression.for_grpc().map_err(wrong)?,
+            backend: Backend::to(client, TIMEOUT).context("source.remote")?,
+            codec: client
+                .connection
+                .compression
+                .for_grpc()
+                .context("source.remote")?,
             cache_ttl: self.reload_interval,
             cached: Mutex::default(),
         }))
@@ -85,10 +89,10 @@ impl Source {
     ///
     /// # Errors
     /// Fails if it is unreadable or invalid.
-    pub(super) async fn document(&self) -> Result<Document, String> {
+    pub(super) async fn document(&self) -> Result<Document, ComponentError> {
         if !self.content.is_empty() {
             let document = Document::read(self.content.as_bytes());
-            return document.map_err(|error| format!("source.content {error}"));
+            return Ok(document.map_err(|error| format!("source.content {error}"))?);
         }
         let file = &self.file;
         let text = match url(file) {
@@ -99,7 +103,7 @@ impl Source {
                     .into()
             }
         };
-        Document::read(&text).map_err(|error| format!("{file} {error}"))
+        Ok(Document::read(&text).map_err(|error| format!("{file} {error}"))?)
     }
 
     /// Reloads the file periodically, keeping the previous document on error.
@@ -118,6 +122,7 @@ impl Source {
                     }
                 }
                 Err(error) => {
+                    let error = error.to_string();
                     if last.as_ref() != Some(&error) {
                         tracing::warn!("keeping the previous sampling strategies: {error}");
                     }
@@ -128,14 +133,14 @@ impl Source {
     }
 }
 
-async fn fetch(url: &Uri) -> Result<Bytes, String> {
+async fn fetch(url: &Uri) -> Result<Bytes, ComponentError> {
     let client = HttpClient::new(&HttpClientArguments::default())?;
     let answer = client
         .get_whole(url, &HeaderMap::new(), TIMEOUT, DOCUMENT_BYTES_MAX)
         .await?;
     match answer.status() {
         StatusCode::OK => Ok(answer.into_body()),
-        status => Err(format!("{url} returned {status}")),
+        status => Err(format!("{url} returned {status}").into()),
     }
 }
 

@@ -99,6 +99,7 @@ async fn reloads_file_and_ignores_invalid_content() {
             .document()
             .await
             .unwrap_err()
+            .to_string()
             .contains("failed to read")
     );
     fs::write(&file, "{}").unwrap();

@@ -64,7 +64,10 @@ impl ActionBlock {
         let name = self.action.to_ascii_lowercase();
         let has_pattern = !self.pattern.is_empty();
         if self.key.is_empty() && !(has_pattern && matches!(&*name, "delete" | "hash")) {
-            return Err(("key", format!("is required for action {name}")));
+            return Err(ArgumentError::new(
+                "key",
+                format!("is required for action {name}"),
+            ));
         }
         let sources = [
             ("value", self.value.is_some()),
@@ -74,15 +77,23 @@ impl ActionBlock {
         let given = sources.into_iter().filter(|(_, is_given)| *is_given);
         let given: Vec<&str> = given.map(|(argument, _)| argument).collect();
         let takes_value = matches!(&*name, "insert" | "update" | "upsert");
-        let useless = |argument| Err((argument, format!("is not used by action {name}")));
+        let useless = |argument| {
+            Err(ArgumentError::new(
+                argument,
+                format!("is not used by action {name}"),
+            ))
+        };
         match *given {
             [argument, ..] if !takes_value => return useless(argument),
             [] if takes_value => {
                 let reason = "or from_attribute or from_context must be set";
-                return Err(("value", reason.to_owned()));
+                return Err(ArgumentError::new("value", reason));
             }
             [_, second, ..] => {
-                return Err((second, format!("and {} are mutually exclusive", given[0])));
+                return Err(ArgumentError::new(
+                    second,
+                    format!("and {} are mutually exclusive", given[0]),
+                ));
             }
             _ => {}
         }
@@ -96,7 +107,7 @@ impl ActionBlock {
             if has_pattern {
                 search(&self.pattern)
                     .map(Some)
-                    .map_err(|error| ("pattern", format!("is invalid: {error}")))
+                    .map_err(|error| ArgumentError::new("pattern", format!("is invalid: {error}")))
             } else {
                 Ok(None)
             }
@@ -108,7 +119,7 @@ impl ActionBlock {
             "delete" => Operation::Delete(pattern()?),
             "hash" => Operation::Hash(pattern()?),
             "extract" => {
-                let missing = || ("pattern", "is required for action extract".to_owned());
+                let missing = || ArgumentError::new("pattern", "is required for action extract");
                 Operation::Extract(Extraction::new(pattern()?.ok_or_else(missing)?)?)
             }
             "convert" => Operation::Convert(match &*self.converted_type {
@@ -117,12 +128,12 @@ impl ActionBlock {
                 "double" => Type::Double,
                 _ => {
                     let reason = "must be string, int or double";
-                    return Err(("converted_type", reason.to_owned()));
+                    return Err(ArgumentError::new("converted_type", reason));
                 }
             }),
             _ => {
                 let reason = "must be insert, update, upsert, delete, hash, extract or convert";
-                return Err(("action", reason.to_owned()));
+                return Err(ArgumentError::new("action", reason));
             }
         };
         Ok(Action {
@@ -137,7 +148,7 @@ impl ActionBlock {
             let reason = "must be a string, a number or a boolean";
             return encoded
                 .map(Source::Value)
-                .ok_or_else(|| ("value", reason.to_owned()));
+                .ok_or_else(|| ArgumentError::new("value", reason));
         }
         if !self.from_attribute.is_empty() {
             return Ok(Source::Attribute(self.from_attribute.clone()));
@@ -289,7 +300,7 @@ impl Extraction {
             _ => {
                 let reason =
                     "must have at least one group, and all groups must be named: (?P<name>...)";
-                Err(("pattern", reason.to_owned()))
+                Err(ArgumentError::new("pattern", reason))
             }
         }
     }

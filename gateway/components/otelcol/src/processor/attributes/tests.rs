@@ -579,8 +579,11 @@ fn match_properties_must_fit_the_signal() {
     ] {
         let text = format!("include {{\nmatch_type = \"strict\"\n{block}\n}}\noutput {{ }}");
         let arguments: Arguments = decode(&text).unwrap();
-        let (block, reason) = Selection::new(signal, arguments.include.as_ref(), None).unwrap_err();
-        assert!(block == "include" && reason.contains(said), "{reason}");
+        let error = Selection::new(signal, arguments.include.as_ref(), None).unwrap_err();
+        assert!(
+            error.argument == "include" && error.message.contains(said),
+            "{error}"
+        );
     }
 }
 

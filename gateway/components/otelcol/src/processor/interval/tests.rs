@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use common::testing::decode;
-use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
+use engine::{batch::MemoryBudget, graph::ComponentError, services::Services, telemetry::Logs};
 
 use super::{
     super::points::{CUMULATIVE, DELTA, Output, gauge, metrics, point, shown, sum},
@@ -16,7 +16,7 @@ struct Fixture {
     intake: Intake,
     component: Arc<Component>,
     stop: CancellationToken,
-    running: tokio::task::JoinHandle<Result<(), graph::ComponentError>>,
+    running: tokio::task::JoinHandle<Result<(), ComponentError>>,
 }
 
 impl Fixture {

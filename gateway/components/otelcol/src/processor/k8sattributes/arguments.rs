@@ -7,7 +7,7 @@ use common::{
     blocks::http_client::{HttpClientArguments, TlsConfig},
     kubernetes::{Access, watch::Selector},
 };
-use engine::relabel::search;
+use engine::{graph::ComponentError, relabel::search};
 use regex::Regex;
 use syntax::stdlib::{Environment, System};
 
@@ -47,7 +47,7 @@ impl AuthType {
     ///
     /// # Errors
     /// Fails if the required environment variables are not set.
-    pub(super) fn access(self) -> Result<Access, String> {
+    pub(super) fn access(self) -> Result<Access, ComponentError> {
         if self == Self::KubeConfig {
             return Ok(Access::File(kubeconfig()?));
         }
@@ -75,7 +75,10 @@ impl AuthType {
             }),
             ..HttpClientArguments::default()
         };
-        Access::server(&format!("https://{host}:{port}"), &arguments)
+        Ok(Access::server(
+            &format!("https://{host}:{port}"),
+            &arguments,
+        )?)
     }
 }
 
@@ -170,13 +173,13 @@ impl Field {
 
     fn check(&self) -> Result<(), ArgumentError> {
         if !self.key.is_empty() && !self.key_regex.is_empty() {
-            return Err((
+            return Err(ArgumentError::new(
                 "key_regex",
-                "and key are mutually exclusive; set only one".to_owned(),
+                "and key are mutually exclusive; set only one",
             ));
         }
         let wrong = |why| {
-            (
+            ArgumentError::new(
                 "key_regex",
                 format!("is not a valid regular expression: {why}"),
             )
@@ -361,7 +364,7 @@ impl PodAssociation {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.sources.len() {
             0..=SOURCES_MAX => Ok(()),
-            many => Err((
+            many => Err(ArgumentError::new(
                 "source",
                 format!("appears {many} times, but at most {SOURCES_MAX} are allowed"),
             )),
@@ -378,9 +381,9 @@ impl PodAssociation {
 impl SourceBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         match (self.from, self.name.as_str()) {
-            (Origin::ResourceAttribute, "") => Err((
+            (Origin::ResourceAttribute, "") => Err(ArgumentError::new(
                 "name",
-                "is required when from is \"resource_attribute\"".to_owned(),
+                "is required when from is \"resource_attribute\"",
             )),
             _ => Ok(()),
         }
@@ -414,7 +417,7 @@ pub(super) struct ExcludedPod {
 impl ExcludedPod {
     fn check(&self) -> Result<(), ArgumentError> {
         let wrong = |error| {
-            (
+            ArgumentError::new(
                 "name",
                 format!("is not a valid regular expression: {error}"),
             )

@@ -14,6 +14,7 @@ use common::kubernetes::{
     pod_object::PodObject,
     watch::{self, EventHandler, Selector, WatchStatus, Watched, is_refused},
 };
+use engine::graph::ComponentError;
 use k8s_openapi::{
     NamespaceResourceScope,
     api::{
@@ -95,7 +96,7 @@ impl Cluster {
         &self,
         table: &Arc<PodTable>,
         wanted: &RequiredFields,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         if self.work().wanted.clone().merge(wanted) {
             let connection = Connection::to(&self.watch_scope.auth_type.access()?).await?;
             let mut work = self.work();

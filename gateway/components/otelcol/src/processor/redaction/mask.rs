@@ -30,7 +30,8 @@ impl Mask {
         let needs = |bytes: usize| {
             let key = key.filter(|key| key.expose().len() >= bytes);
             let reason = || format!("must have at least {bytes} bytes for {function}");
-            key.cloned().ok_or_else(|| ("hmac_key", reason()))
+            key.cloned()
+                .ok_or_else(|| ArgumentError::new("hmac_key", reason()))
         };
         match &*function.to_ascii_lowercase() {
             "" => Ok(Self::Stars),
@@ -41,7 +42,7 @@ impl Mask {
             "hmac-sha512" => needs(64).map(Self::HmacSha512),
             _ => {
                 let reason = "must be md5, sha1, sha3, hmac-sha256, hmac-sha512 or empty";
-                Err(("hash_function", reason.to_owned()))
+                Err(ArgumentError::new("hash_function", reason))
             }
         }
     }

@@ -67,7 +67,7 @@ impl Rules {
         let patterns = |name: &'static str, list: &[String]| {
             let patterns = list.iter().map(|pattern| search(pattern));
             let patterns = patterns.collect::<Result<Vec<Regex>, _>>();
-            patterns.map_err(|error| (name, format!("is invalid: {error}")))
+            patterns.map_err(|error| ArgumentError::new(name, format!("is invalid: {error}")))
         };
         let allowed_keys = arguments.allowed_keys.iter().cloned();
         let said = ATTRIBUTES.into_iter().chain(BODY);

@@ -21,7 +21,7 @@ use super::*;
 
 fn rules(arguments: &str) -> Result<Rules, String> {
     let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}"))?;
-    Rules::new(&arguments).map_err(|(argument, reason)| format!("{argument} {reason}"))
+    Rules::new(&arguments).map_err(|error| error.to_string())
 }
 
 fn any(value: Value) -> Option<AnyValue> {

@@ -192,7 +192,7 @@ pub(super) fn patterns(
     sources: &[String],
 ) -> Result<Vec<Regex>, ArgumentError> {
     let wrong = |error| {
-        (
+        ArgumentError::new(
             argument,
             format!("contains an invalid regular expression: {error}"),
         )

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use common::ArgumentError;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -96,8 +97,7 @@ impl Blocks {
         host_env: &HostEnvironment,
         fails: bool,
     ) -> Result<DetectedAttributes, DetectionError> {
-        let compile =
-            |(argument, why): (&str, String)| DetectionError::Failed(format!("{argument} {why}"));
+        let compile = |error: ArgumentError| DetectionError::Failed(error.to_string());
         Ok(match detector {
             Detector::Akamai => clouds::akamai(host_env)
                 .await?

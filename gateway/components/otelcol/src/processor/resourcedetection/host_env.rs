@@ -33,7 +33,8 @@ impl HostEnvironment {
         Ok(Self {
             environment: Arc::new(System),
             root: PathBuf::from("/"),
-            client: HttpClient::new(&HttpClientArguments::default())?,
+            client: HttpClient::new(&HttpClientArguments::default())
+                .map_err(|error| error.to_string())?,
             limit,
             mock_address: None,
         })
@@ -70,7 +71,7 @@ impl HostEnvironment {
         let answer = self
             .client
             .send_whole(request, self.limit, RESPONSE_BYTES_MAX);
-        let answer = answer.await?;
+        let answer = answer.await.map_err(|error| error.to_string())?;
         if !answer.status().is_success() {
             return Err(format!("{url} returned {}", answer.status()));
         }

@@ -372,10 +372,13 @@ impl NumericAttribute {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.min_value == 0 && self.max_value == 0 {
             let why = "or max_value must be non-zero, because 0 means no limit";
-            return Err(("min_value", why.to_owned()));
+            return Err(ArgumentError::new("min_value", why));
         }
         if self.max_value != 0 && self.min_value > self.max_value {
-            return Err(("min_value", "must not be greater than max_value".to_owned()));
+            return Err(ArgumentError::new(
+                "min_value",
+                "must not be greater than max_value",
+            ));
         }
         Ok(())
     }
@@ -393,9 +396,9 @@ impl NumericAttribute {
 impl StatusCode {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.status_codes.is_empty() {
-            Err((
+            Err(ArgumentError::new(
                 "status_codes",
-                "must contain at least one status code".to_owned(),
+                "must contain at least one status code",
             ))
         } else {
             Ok(())
@@ -410,7 +413,9 @@ impl StatusCode {
 
 impl StringAttribute {
     fn check(&self) -> Result<(), ArgumentError> {
-        self.condition().map(drop).map_err(|why| ("values", why))
+        self.condition()
+            .map(drop)
+            .map_err(|why| ArgumentError::new("values", why))
     }
 
     fn condition(&self) -> Result<Condition, String> {
@@ -466,7 +471,7 @@ impl Composite {
     fn check(&self) -> Result<(), ArgumentError> {
         let names: HashSet<&String> = self.policies.iter().map(|part| &part.rule.name).collect();
         match self.policy_order.iter().find(|name| !names.contains(name)) {
-            Some(name) => Err((
+            Some(name) => Err(ArgumentError::new(
                 "policy_order",
                 format!("contains {name:?}, which is not a composite_sub_policy"),
             )),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::blocks::http_client::HttpClientArguments;
+use common::{ArgumentError, blocks::http_client::HttpClientArguments};
 use engine::net::{
     answer::{Answer, plain, refuse},
     client::Client,
@@ -68,15 +68,17 @@ pub(super) struct Api {
 }
 
 impl Intake {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match (self.behavior, &self.proxy) {
             (Behavior::Proxy, None) => {
                 let reason = "a proxy block with an api block is required to forward requests";
-                Err(("behavior", reason.to_owned()))
+                Err(ArgumentError::new("behavior", reason))
             }
             (Behavior::Proxy, Some(proxy)) => {
                 let known = proxy.api.request(Bytes::new()).map(drop);
-                known.map_err(|error| ("proxy", format!("cannot be used: {error}")))
+                known.map_err(|error| {
+                    ArgumentError::new("proxy", format!("cannot be used: {error}"))
+                })
             }
             (Behavior::Disable, _) => Ok(()),
         }
@@ -87,7 +89,9 @@ impl Intake {
         let proxy = self.proxy.as_ref()?;
         (self.behavior == Behavior::Proxy).then(|| Forwarding {
             api: proxy.api.clone(),
-            client: HttpClientArguments::default().plain_client(),
+            client: HttpClientArguments::default()
+                .plain_client()
+                .map_err(|error| error.to_string()),
         })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, fs, time::SystemTime};
 
+use common::ArgumentError;
 use engine::relabel::search;
 use jiff::tz::TimeZone;
 use ottl::TimeFormat;
@@ -96,11 +97,13 @@ enum Key {
 }
 
 impl OrderingCriteria {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.top_n < 0 {
-            return Err(("top_n", "must not be negative".to_owned()));
+            return Err(ArgumentError::new("top_n", "must not be negative"));
         }
-        self.order().map(drop).map_err(|why| ("sort_by", why))
+        self.order()
+            .map(drop)
+            .map_err(|why| ArgumentError::new("sort_by", why))
     }
 
     pub(super) fn order(&self) -> Result<Order, String> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::{
     batch::{Codec, Refusal, RefusalKind, Tenant},
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
     net::Address,
 };
 use protos::{
@@ -72,11 +72,11 @@ impl Agent {
         ctx: &ComponentContext,
         endpoint: &str,
         stop: CancellationToken,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         let place = Address::Udp(endpoint.to_owned());
         let listener = ctx.services().listeners().open(&place).await?;
         let Some(socket) = listener.datagrams() else {
-            return Err(format!("{endpoint} is not a UDP endpoint"));
+            return Err(format!("{endpoint} is not a UDP endpoint").into());
         };
         let mut buffer = vec![0; usize::from(u16::MAX)];
         loop {

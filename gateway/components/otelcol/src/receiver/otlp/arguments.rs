@@ -2,8 +2,8 @@
 
 use std::{net::SocketAddr, str::FromStr};
 
-use common::tenant::Tenant;
-use engine::net::Address;
+use common::{ArgumentError, tenant::Tenant};
+use engine::{graph::ComponentError, net::Address};
 
 use super::super::{
     super::{
@@ -59,12 +59,12 @@ pub struct Clustering {
 }
 
 impl Clustering {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         for (argument, key) in [("logs_by", self.logs_by), ("metrics_by", self.metrics_by)] {
             if key == Key::TraceId {
                 let why = "must be \"resource\" or \"service\", because only spans always have a \
                      trace ID";
-                return Err((argument, why.to_owned()));
+                return Err(ArgumentError::new(argument, why));
             }
         }
         Ok(())
@@ -111,8 +111,6 @@ pub struct Http {
     pub settings: HttpSettings,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), String> {
         match (&self.grpc, &self.http) {
@@ -134,18 +132,19 @@ fn conflicts(one: &str, other: &str) -> bool {
 impl Grpc {
     fn check(&self) -> Result<(), ArgumentError> {
         let address = self.address().map(drop);
-        address.map_err(|error| ("endpoint", error))
+        address.map_err(|error| ArgumentError::new("endpoint", error))
     }
 
     /// Returns the listen address.
-    pub fn address(&self) -> Result<Address, String> {
+    pub fn address(&self) -> Result<Address, ComponentError> {
         self.settings.address(&self.endpoint)
     }
 }
 
 impl Http {
     fn check(&self) -> Result<(), ArgumentError> {
-        self.address().map_err(|error| ("endpoint", error))?;
+        self.address()
+            .map_err(|error| ArgumentError::new("endpoint", error))?;
         let paths = [
             ("logs_url_path", &self.logs_url_path),
             ("metrics_url_path", &self.metrics_url_path),
@@ -153,7 +152,7 @@ impl Http {
         ];
         for (name, path) in paths {
             if path.is_empty() || path.contains(['?', '#', ' ']) {
-                return Err((
+                return Err(ArgumentError::new(
                     name,
                     format!("is not a path such as \"/v1/logs\": {path:?}"),
                 ));
@@ -161,22 +160,22 @@ impl Http {
         }
         let same = |a: &String, b: &String| a.trim_start_matches('/') == b.trim_start_matches('/');
         if same(paths[0].1, paths[1].1) || same(paths[0].1, paths[2].1) {
-            return Err((
+            return Err(ArgumentError::new(
                 "logs_url_path",
-                "is already used for another signal".to_owned(),
+                "is already used for another signal",
             ));
         }
         if same(paths[1].1, paths[2].1) {
-            return Err((
+            return Err(ArgumentError::new(
                 "metrics_url_path",
-                "is already used for another signal".to_owned(),
+                "is already used for another signal",
             ));
         }
         Ok(())
     }
 
     /// Returns the listen address.
-    pub fn address(&self) -> Result<Address, String> {
-        Address::new("tcp", &self.endpoint)
+    pub fn address(&self) -> Result<Address, ComponentError> {
+        Ok(Address::new("tcp", &self.endpoint)?)
     }
 }

@@ -9,7 +9,11 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use common::blocks::http_client::{HttpClient, HttpClientArguments, resolve};
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments, resolve},
+};
+use engine::graph::ComponentError;
 use http::{HeaderMap, StatusCode, Uri};
 use sourcemap::SourceMap;
 use tokio::{
@@ -79,12 +83,12 @@ pub(super) struct Location {
 }
 
 impl Location {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.folder("") {
             Some(_) => Ok(()),
             None => {
                 let why = "can only have {{ .Release }} between braces";
-                Err(("path", why.to_owned()))
+                Err(ArgumentError::new("path", why))
             }
         }
     }
@@ -141,7 +145,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub(super) fn new(arguments: &SourceMaps) -> Result<Self, String> {
+    pub(super) fn new(arguments: &SourceMaps) -> Result<Self, ComponentError> {
         Ok(Self {
             arguments: arguments.clone(),
             client: HttpClient::new(&HttpClientArguments::default())?,
@@ -249,7 +253,7 @@ impl Store {
     }
 
     /// Downloads a script and the source map it references.
-    async fn download(&self, program: &str) -> Result<Option<(Vec<u8>, String)>, String> {
+    async fn download(&self, program: &str) -> Result<Option<(Vec<u8>, String)>, ComponentError> {
         let Ok(url) = program.parse::<Uri>() else {
             return Ok(None);
         };
@@ -289,7 +293,7 @@ impl Store {
             })
     }
 
-    async fn get(&self, url: &Uri) -> Result<Vec<u8>, String> {
+    async fn get(&self, url: &Uri) -> Result<Vec<u8>, ComponentError> {
         let limit = match self.arguments.download_timeout {
             Duration::ZERO => Duration::MAX,
             limit => limit,
@@ -300,7 +304,7 @@ impl Store {
             .await?;
         match answer.status() {
             StatusCode::OK => Ok(answer.into_body().to_vec()),
-            status => Err(format!("{url} responded with {status}")),
+            status => Err(format!("{url} responded with {status}").into()),
         }
     }
 }

@@ -25,6 +25,7 @@ use std::{
 
 use bytes::Bytes;
 use common::{
+    ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     kubernetes::{
         Access, Connection, Refusal, RejectionReporter, SelectorBlock,
@@ -36,7 +37,7 @@ use common::{
     ruler,
     sharding::Shard,
 };
-use engine::graph::{self, ComponentContext, Health};
+use engine::graph::{self, ComponentContext, ComponentError, Health};
 use k8s_openapi::api::core::v1::Namespace;
 use merge::{AlertmanagerConfig, Merged, Strategy, merge};
 use prometheus_client::metrics::counter::Counter;
@@ -101,40 +102,42 @@ pub struct MatcherBlock {
 }
 
 impl MatcherBlock {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.read().map(drop)
     }
 
-    fn read(&self) -> Result<Strategy, (&'static str, String)> {
+    fn read(&self) -> Result<Strategy, ArgumentError> {
         match self.strategy.as_str() {
             "OnNamespace" => Ok(Strategy::OnNamespace),
             "None" => Ok(Strategy::None),
             "OnNamespaceExceptForAlertmanagerNamespace" => {
                 match self.alertmanager_namespace.as_str() {
-                    "" => Err((
+                    "" => Err(ArgumentError::new(
                         "alertmanager_namespace",
-                        "must be set with this strategy".to_owned(),
+                        "must be set with this strategy",
                     )),
                     namespace => Ok(Strategy::OnNamespaceExcept(namespace.to_owned())),
                 }
             }
-            _ => Err((
+            _ => Err(ArgumentError::new(
                 "strategy",
-                "must be OnNamespace, OnNamespaceExceptForAlertmanagerNamespace or None".to_owned(),
+                "must be OnNamespace, OnNamespaceExceptForAlertmanagerNamespace or None",
             )),
         }
     }
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let place = self.client.at(&self.address);
-        place.map_err(|why| ("address", why))?;
+        place.map_err(|why| ArgumentError::new("address", why))?;
         if self.sync_interval.is_zero() {
-            return Err(("sync_interval", "must be above zero".to_owned()));
+            return Err(ArgumentError::new("sync_interval", "must be above zero"));
         }
         let common = self.common();
-        common.map(drop).map_err(|why| ("global_config", why))
+        common
+            .map(drop)
+            .map_err(|why| ArgumentError::new("global_config", why))
     }
 
     /// Parses `global_config` into JSON.
@@ -169,7 +172,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let (url, client) = arguments.client.at(&arguments.address)?;
         let url = url.to_string();
         let strategy = arguments.alertmanagerconfig_matcher.read();
@@ -180,7 +183,7 @@ impl graph::Component for Component {
                 tenant: None,
             },
             common: arguments.common()?,
-            strategy: strategy.map_err(|(_, why)| why)?,
+            strategy: strategy.map_err(|error| error.message)?,
             updates: counter(
                 &ctx,
                 "mimir_alerts_events",
@@ -200,16 +203,16 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let access = Access::usual();
         let elsewhere = "another node of the cluster writes the configuration";
-        Ok(Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await?)
+        Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
     }
 }
 
 impl Component {
     /// Watches the cluster until a watch fails.
-    async fn follow(&self, access: &Access) -> Result<(), String> {
+    async fn follow(&self, access: &Access) -> Result<(), ComponentError> {
         let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let connection = Connection::to(access).await?;
@@ -222,7 +225,7 @@ impl Component {
         };
         let label = |block: &SelectorBlock| {
             let label = block.selector()?.to_string();
-            Ok::<_, String>(Selector {
+            Ok::<_, ComponentError>(Selector {
                 label,
                 ..Selector::default()
             })
@@ -256,7 +259,7 @@ impl Component {
                     }
                     continue;
                 }
-                _ = tasks.join_next() => return Err("a watch of the cluster has ended".to_owned()),
+                _ = tasks.join_next() => return Err("a watch of the cluster has ended".into()),
             };
             resources.retain(|_, resource| {
                 let place = join("", namespace(kube::Resource::meta(&**resource)));

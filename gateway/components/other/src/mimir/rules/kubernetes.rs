@@ -13,7 +13,10 @@
 
 use std::time::Duration;
 
-use common::ruler::{self, Database, Language, Naming, Ruler};
+use common::{
+    ArgumentError,
+    ruler::{self, Database, Language, Naming, Ruler},
+};
 
 /// The component.
 pub type Component = Ruler<Mimir>;
@@ -40,7 +43,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         ruler::check(
             self.sync_interval,
             [

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use engine::graph::{self, ComponentContext};
+use engine::graph::{self, ComponentContext, ComponentError};
 use k8s_openapi::api::core::v1::ConfigMap;
 use syntax::OptionalSecret;
 use tokio_util::sync::CancellationToken;
@@ -31,22 +31,22 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
-        Ok(Polled::new(arguments, ctx).map(Self)?)
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        Polled::new(arguments, ctx).map(Self)
     }
 
     fn exports(&self) -> Exports {
         self.0.exports()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.0.run::<ConfigMap>(&stop).await;
         Ok(())
     }
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), graph::ComponentError> {
-        Ok(self.0.fetch::<ConfigMap>().await?)
+    async fn fetch(&self) -> Result<(), ComponentError> {
+        self.0.fetch::<ConfigMap>().await
     }
 }

@@ -6,10 +6,11 @@ pub mod secret;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use common::{
+    ArgumentError,
     blocks::polled_url::polls,
     kubernetes::{Access, ServerArguments, explain},
 };
-use engine::graph::ComponentContext;
+use engine::graph::{ComponentContext, ComponentError, ErrorContext};
 use k8s_openapi::NamespaceResourceScope;
 use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
@@ -41,13 +42,13 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         for (name, value) in [
             ("poll_frequency", self.poll_frequency),
             ("poll_timeout", self.poll_timeout),
         ] {
             if value.is_zero() {
-                return Err((name, "must be above zero".to_owned()));
+                return Err(ArgumentError::new(name, "must be above zero"));
             }
         }
         Ok(())
@@ -83,7 +84,7 @@ trait HasData:
 }
 
 impl Polled {
-    fn new(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             access: arguments.client.access()?,
             arguments,
@@ -97,7 +98,7 @@ impl Polled {
         Exports { data }
     }
 
-    async fn fetch<K: HasData>(&self) -> Result<(), String> {
+    async fn fetch<K: HasData>(&self) -> Result<(), ComponentError> {
         self.data.set(self.ask::<K>().await?);
         Ok(())
     }
@@ -110,7 +111,7 @@ impl Polled {
         follow.await;
     }
 
-    async fn ask<K: HasData>(&self) -> Result<Data, String> {
+    async fn ask<K: HasData>(&self) -> Result<Data, ComponentError> {
         let Arguments {
             name, namespace, ..
         } = &self.arguments;
@@ -119,12 +120,15 @@ impl Polled {
             let connect = || self.access.connect(Arc::new(()));
             let client = self.client.get_or_try_init(connect).await?;
             let objects: Api<K> = Api::namespaced(client.clone(), namespace);
-            objects.get(name).await.map_err(|error| explain(&error))
+            let object = objects.get(name).await;
+            object.map_err(|error| ComponentError::from(explain(&error)))
         };
-        let failed = |why: String| format!("{} {namespace}/{name}: {why}", K::kind(&()));
-        match tokio::time::timeout(limit, asked).await {
-            Ok(object) => object.map(K::data).map_err(failed),
-            Err(_) => Err(failed(format!("no response within {limit:?}"))),
-        }
+        let late = |_| Err(format!("no response within {limit:?}").into());
+        let object = tokio::time::timeout(limit, asked)
+            .await
+            .unwrap_or_else(late);
+        object
+            .map(K::data)
+            .with_context(|| format!("{} {namespace}/{name}", K::kind(&())))
     }
 }

@@ -13,7 +13,10 @@ use common::{
     blocks::http_client::HttpClientArguments,
     sigv4::{Scope, Signer, Sigv4, endpoint},
 };
-use engine::net::client::{Client, USER_AGENT};
+use engine::{
+    graph::ComponentError,
+    net::client::{Client, USER_AGENT},
+};
 use http::{HeaderName, HeaderValue, Request, Response, Uri, header};
 use http_body_util::Full;
 
@@ -44,7 +47,7 @@ impl Endpoints {
     ///
     /// # Errors
     /// Fails if a signer cannot be created or the proxy environment variables are invalid.
-    pub(super) fn aws(self, roles: &BTreeSet<Role>) -> Result<Aws, String> {
+    pub(super) fn aws(self, roles: &BTreeSet<Role>) -> Result<Aws, ComponentError> {
         let signers = roles.iter().map(|role| {
             let names = (&*role.arn, &*role.external_id);
             let signer = Signer::new(&Sigv4::of_role(&self.sts_region, names, self.is_fips))?;

@@ -11,7 +11,7 @@ use std::{
 
 use collectors::statsd::{Relay, Statsd};
 use engine::{
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
     net::{Address, Listener, listener::Stream},
 };
 use futures::future::{OptionFuture, try_join4};
@@ -50,7 +50,7 @@ pub(super) async fn run(
     arguments: &Arguments,
     statsd: &Arc<Statsd>,
     ctx: &ComponentContext,
-) -> Result<(), String> {
+) -> Result<(), ComponentError> {
     let udp = open(ctx, &arguments.listen_udp, Address::Udp).await?;
     let tcp = open(ctx, &arguments.listen_tcp, Address::Tcp).await?;
     let unixgram = Some(&arguments.listen_unixgram).filter(|path| !path.is_empty());
@@ -76,14 +76,14 @@ pub(super) async fn run(
         OptionFuture::from(unixgram.as_ref().map(|socket| socket.receive(&sinks))),
         OptionFuture::from(sinks.copies.as_ref().map(RelaySocket::flush_periodically)),
     );
-    try_join4(
+    Ok(try_join4(
         async { never(udp.await) },
         async { never(tcp.await) },
         async { never(unixgram.await) },
         async { never(copies.await) },
     )
     .await
-    .map(drop)
+    .map(drop)?)
 }
 
 /// Opens a listener, unless the address is empty.
@@ -91,12 +91,12 @@ async fn open(
     ctx: &ComponentContext,
     place: &str,
     address: fn(String) -> Address,
-) -> Result<Option<Listener>, String> {
+) -> Result<Option<Listener>, ComponentError> {
     if place.is_empty() {
         return Ok(None);
     }
     let address = address(place.to_owned());
-    ctx.services().listeners().open(&address).await.map(Some)
+    Ok(ctx.services().listeners().open(&address).await.map(Some)?)
 }
 
 impl LineSinks {

@@ -10,6 +10,7 @@ use common::kubernetes::{
     references::{Known, Reader, Reference},
     watch::Objects,
 };
+use engine::graph::ComponentError;
 use k8s_openapi::{NamespaceResourceScope, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::Resource;
 use serde::{Deserialize, Serialize, Serializer};
@@ -236,7 +237,7 @@ pub(super) fn merge(
                 all.inhibit_rules.extend(part.inhibit_rules);
                 all.mute_time_intervals.extend(part.mute_time_intervals);
             }
-            Err(why) => drop(merged.problems.insert(place.clone(), why)),
+            Err(error) => drop(merged.problems.insert(place.clone(), error.to_string())),
         }
         merged.read.extend(reader.into_read());
     }
@@ -266,7 +267,7 @@ fn part(
     strategy: &Strategy,
     global: Option<&Json>,
     reader: &Reader<'_>,
-) -> Result<Part, String> {
+) -> Result<Part, ComponentError> {
     let spec = common::kubernetes::spec::read::<Spec>(&resource.spec)?;
     let (space, name) = (namespace(&resource.metadata), name(&resource.metadata));
     let own = |inner: &str| match inner {
@@ -301,7 +302,7 @@ fn part(
         let inner = inner.filter(|inner| !inner.is_empty());
         let inner = inner.ok_or("a receiver has no name")?;
         if !receivers.insert(inner) {
-            return Err(format!("two receivers have the name {inner:?}"));
+            return Err(format!("two receivers have the name {inner:?}").into());
         }
         let converted = receivers::convert(receiver, own(inner), reader);
         let converted = converted.map_err(|why| format!("receiver {inner:?}: {why}"))?;
@@ -311,10 +312,10 @@ fn part(
     let intervals = spec.mute_time_intervals.iter();
     let intervals: BTreeSet<&str> = intervals.map(|it| it.name.as_str()).collect();
     if intervals.len() < spec.mute_time_intervals.len() || intervals.contains("") {
-        return Err("each time interval needs a name of its own".to_owned());
+        return Err("each time interval needs a name of its own".into());
     }
     if route.receiver.is_empty() {
-        return Err("the route needs a receiver".to_owned());
+        return Err("the route needs a receiver".into());
     }
     route.finish(&receivers, &intervals, &own)?;
     route.matchers.extend(fence);

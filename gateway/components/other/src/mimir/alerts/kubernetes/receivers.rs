@@ -2,6 +2,7 @@
 //! exceptions, and secret references are inlined.
 
 use common::kubernetes::references::{AnyKey, Key, Reader};
+use engine::graph::ComponentError;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 
@@ -93,7 +94,10 @@ fn object(
             Json::Object(members) if MAPS.contains(&name.as_str()) => {
                 let members = members.iter();
                 let members = members.map(|(name, it)| Ok((name.clone(), value(it, reader)?)));
-                members.collect::<Result<Map<_, _>, String>>()?.into()
+                members
+                    .collect::<Result<Map<_, _>, ComponentError>>()
+                    .map_err(|error| error.to_string())?
+                    .into()
             }
             _ => value(member, reader).map_err(|why| format!("{name}: {why}"))?,
         };
@@ -112,7 +116,7 @@ fn object(
     Ok(converted)
 }
 
-fn value(value: &Json, reader: &Reader<'_>) -> Result<Json, String> {
+fn value(value: &Json, reader: &Reader<'_>) -> Result<Json, ComponentError> {
     match value {
         Json::Object(members) if members.contains_key("key") => {
             let key = Key::deserialize(value).map_err(|error| error.to_string())?;
@@ -126,7 +130,7 @@ fn value(value: &Json, reader: &Reader<'_>) -> Result<Json, String> {
             Ok(text.map_or(Json::Null, |text| text.expose().into()))
         }
         Json::Object(members) if members.is_empty() => Ok(Json::Null),
-        Json::Object(members) => object(Some(members), reader).map(Json::Object),
+        Json::Object(members) => Ok(object(Some(members), reader).map(Json::Object)?),
         Json::Array(values) => match pairs(values) {
             Some(pairs) => Ok(pairs.into()),
             None => values.iter().map(|it| self::value(it, reader)).collect(),

@@ -1,0 +1,74 @@
+//! The error of an HTTP request or gRPC call that got no response.
+
+use std::{error::Error, io, sync::Arc, time::Duration};
+
+use http::Uri;
+
+use super::dial::{DialError, sentence};
+
+/// Why a request got no response. Unless it is [`Dial`](Self::Dial), the backend may have processed
+/// the request.
+///
+/// Cheap to clone, because all requests that wait for one connection get its error.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum NoResponseError {
+    /// The request cannot be encoded.
+    #[error(transparent)]
+    InvalidRequest(Arc<dyn Error + Send + Sync>),
+    /// The backend's name cannot be resolved.
+    #[error("cannot resolve {host:?}: {source}")]
+    Resolve {
+        host: String,
+        source: Arc<io::Error>,
+    },
+    /// No connection can be opened.
+    #[error(transparent)]
+    Dial(Arc<DialError>),
+    /// The HTTP handshake failed.
+    #[error("{authority}: {}", sentence(source))]
+    Handshake {
+        authority: String,
+        source: Arc<hyper::Error>,
+    },
+    /// The HTTP/2 handshake with a gRPC backend failed.
+    #[error("{destination} does not support HTTP/2: {source}")]
+    NoHttp2 {
+        destination: String,
+        source: Arc<hyper::Error>,
+    },
+    /// The connection failed before the response arrived. `advice` is empty or starts with a colon.
+    #[error("{}{advice}", sentence(source))]
+    Connection {
+        source: Arc<hyper::Error>,
+        advice: &'static str,
+    },
+    /// The connection failed during the response body.
+    #[error("failed to read the response body: {}", sentence(.0))]
+    Body(#[source] Arc<hyper::Error>),
+    /// The backend did not respond in time.
+    #[error("{authority} did not answer within {limit:?}")]
+    Timeout { authority: String, limit: Duration },
+    /// The runtime stopped while a connection was being opened.
+    #[error("the process is shutting down")]
+    ShuttingDown,
+}
+
+impl NoResponseError {
+    pub(super) fn invalid_request(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
+        Self::InvalidRequest(Arc::from(error.into()))
+    }
+
+    pub(super) fn timeout(destination: &Uri, limit: Duration) -> Self {
+        let authority = destination.authority().map(ToString::to_string);
+        Self::Timeout {
+            authority: authority.unwrap_or_default(),
+            limit,
+        }
+    }
+}
+
+impl From<DialError> for NoResponseError {
+    fn from(error: DialError) -> Self {
+        Self::Dial(Arc::new(error))
+    }
+}
