@@ -22,6 +22,11 @@ impl ComponentError {
             source: self,
         }))
     }
+
+    /// Converts the error for a library that expects a boxed one. The message and source are kept.
+    pub fn into_boxed(self) -> Box<dyn Error + Send + Sync> {
+        Box::new(self.0)
+    }
 }
 
 impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for ComponentError {
