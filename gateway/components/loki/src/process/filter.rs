@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use common::{ArgumentError, time::now};
+use engine::graph::ComponentError;
 use regex::Regex;
 use syntax::ByteSize;
 
@@ -72,14 +73,12 @@ impl DropStage {
             .map_err(|error| ArgumentError::new("expression", error))
     }
 
-    fn regex(&self) -> Result<Option<Regex>, String> {
+    fn regex(&self) -> Result<Option<Regex>, ComponentError> {
         match (self.expression.as_str(), self.value.as_str()) {
             ("", "") => Ok(None),
             ("", value) => {
                 let exact = format!("^{}$", regex::escape(value));
-                Regex::new(&exact)
-                    .map(Some)
-                    .map_err(|error| error.to_string())
+                Ok(Some(Regex::new(&exact)?))
             }
             (expression, _) => pattern("expression", expression).map(Some),
         }
@@ -87,7 +86,7 @@ impl DropStage {
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self, builder: &StageBuilder) -> Result<Drop, String> {
+    pub(super) fn build(&self, builder: &StageBuilder) -> Result<Drop, ComponentError> {
         let sources = self.source.split(',').filter(|source| !source.is_empty());
         Ok(Drop {
             regex: self.regex()?,

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use common::ArgumentError;
+use engine::graph::{ComponentError, ErrorContext};
 use maxminddb::{LookupResult, MaxMindDbError, PathElement, Reader};
 use serde_json::Value as Json;
 
@@ -138,10 +139,10 @@ impl GeoIpStage {
     ///
     /// # Errors
     /// Fails if the file is unreadable or not a MaxMind database.
-    pub(super) fn build(&self) -> Result<Stage, String> {
+    pub(super) fn build(&self) -> Result<Stage, ComponentError> {
         let database = Reader::open_readfile(&self.db);
         Ok(Stage {
-            database: database.map_err(|error| format!("stage.geoip: {}: {error}", self.db))?,
+            database: database.with_context(|| format!("stage.geoip: {}", self.db))?,
             kind: self.db_type,
             custom: Path::named(&self.custom_lookups)?,
             source: self.source.clone(),
@@ -390,6 +391,6 @@ mod tests {
         }
         let text = "db = \"/none.mmdb\"\nsource = \"ip\"\ndb_type = \"asn\"";
         let built = decode::<GeoIpStage>(text).unwrap().build();
-        assert!(built.err().unwrap().contains("/none.mmdb"));
+        assert!(built.err().unwrap().to_string().contains("/none.mmdb"));
     }
 }

@@ -12,6 +12,17 @@ use functions::Argument;
 /// Maximum nesting depth of an expression.
 const DEPTH_MAX: usize = 64;
 
+/// A JMESPath expression is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PathError {
+    #[error("{expression:?}: {reason}")]
+    Syntax { expression: String, reason: String },
+    #[error("{0:?}: unexpected input after the expression; {QUOTING_HINT}")]
+    TrailingInput(String),
+    #[error("of {name}: {source}")]
+    Named { name: String, source: Box<Self> },
+}
+
 /// A compiled expression.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Path(Node);
@@ -68,21 +79,25 @@ impl Path {
     ///
     /// # Errors
     /// Fails on a syntax error.
-    pub(super) fn new(text: &str) -> Result<Self, String> {
-        let tokens = tokens(text).map_err(|error| format!("{text:?}: {error}"))?;
+    pub(super) fn new(text: &str) -> Result<Self, PathError> {
+        let tokens = tokens(text).map_err(|error| PathError::Syntax {
+            expression: text.to_owned(),
+            reason: error,
+        })?;
         let mut parser = Parser {
             tokens,
             at: 0,
             depth: 0,
         };
         let node = parser.expression(0);
-        let node = node.map_err(|error| format!("{text:?}: {error}"))?;
+        let node = node.map_err(|error| PathError::Syntax {
+            expression: text.to_owned(),
+            reason: error,
+        })?;
         if parser.at == parser.tokens.len() {
             Ok(Self(node))
         } else {
-            Err(format!(
-                "{text:?}: unexpected input after the expression; {QUOTING_HINT}"
-            ))
+            Err(PathError::TrailingInput(text.to_owned()))
         }
     }
 
@@ -92,14 +107,17 @@ impl Path {
     /// Fails on the first invalid expression.
     pub(super) fn named(
         expressions: &BTreeMap<String, String>,
-    ) -> Result<Vec<(String, Self)>, String> {
+    ) -> Result<Vec<(String, Self)>, PathError> {
         let compile = |(name, expression): (&String, &String)| {
             let text = if expression.is_empty() {
                 name
             } else {
                 expression
             };
-            let path = Self::new(text).map_err(|error| format!("of {name}: {error}"))?;
+            let path = Self::new(text).map_err(|error| PathError::Named {
+                name: name.clone(),
+                source: Box::new(error),
+            })?;
             Ok((name.clone(), path))
         };
         expressions.iter().map(compile).collect()
@@ -392,7 +410,7 @@ impl Parser {
                 break;
             }
         }
-        let name = functions::find(name, arguments.len())?;
+        let name = functions::find(name, arguments.len()).map_err(|error| error.to_string())?;
         Ok(Node::Call(name, arguments))
     }
 
@@ -778,9 +796,14 @@ mod tests {
             ("\"a", "unterminated quote"),
             ("a[0:1:0]", "step"),
         ] {
-            let error = Path::new(expression).unwrap_err();
+            let error = Path::new(expression).unwrap_err().to_string();
             assert!(error.contains(words), "{expression}: {error}");
         }
-        assert!(Path::new(&"!".repeat(100)).unwrap_err().contains("nested"));
+        assert!(
+            Path::new(&"!".repeat(100))
+                .unwrap_err()
+                .to_string()
+                .contains("nested")
+        );
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use common::{ArgumentError, go_json, go_text};
+use engine::graph::ComponentError;
 use regex::Regex;
 use serde_json::{Map, Value as Json};
 
@@ -58,7 +59,7 @@ impl JsonStage {
 
     /// # Errors
     /// Fails if an expression is invalid.
-    pub(super) fn build(&self) -> Result<Stage, String> {
+    pub(super) fn build(&self) -> Result<Stage, ComponentError> {
         Ok(Stage {
             drop_malformed: self.drop_malformed,
             expressions: Path::named(&self.expressions)?,

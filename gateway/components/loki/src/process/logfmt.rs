@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use regex::Regex;
 
 use common::{ArgumentError, logfmt::Pairs};
+use engine::graph::ComponentError;
 
 use super::{
     line::Line,
@@ -45,7 +46,7 @@ impl LogfmtStage {
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self) -> Result<Stage, String> {
+    pub(super) fn build(&self) -> Result<Stage, ComponentError> {
         let names = self.mapping.iter().map(|(name, key)| {
             let key = if key.is_empty() { name } else { key };
             (key.clone(), name.clone())

@@ -177,7 +177,8 @@ impl Selector {
             let value = reader.quoted()?.ok_or("expected a quoted string")?;
             let wanted = sign.starts_with('|');
             lines.push(if sign.ends_with('~') {
-                LineFilter::Matches(pattern("filter", &value)?, wanted)
+                let regex = pattern("filter", &value).map_err(|error| error.to_string())?;
+                LineFilter::Matches(regex, wanted)
             } else {
                 LineFilter::Contains(value, wanted)
             });

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use common::ArgumentError;
+use engine::graph::ComponentError;
 use indexmap::IndexMap;
 use regex::Regex;
 
@@ -50,7 +51,7 @@ impl StructuredMetadataStage {
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self) -> Result<Stage, String> {
+    pub(super) fn build(&self) -> Result<Stage, ComponentError> {
         Ok(Stage {
             values: renamed(&self.values),
             regex: match self.regex.as_str() {

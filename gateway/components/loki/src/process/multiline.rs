@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use common::ArgumentError;
+use engine::graph::ComponentError;
 use regex::Regex;
 
 use super::{
@@ -55,7 +56,7 @@ impl MultilineStage {
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self, builder: &mut StageBuilder) -> Result<Multiline, String> {
+    pub(super) fn build(&self, builder: &mut StageBuilder) -> Result<Multiline, ComponentError> {
         Ok(Multiline {
             number: builder.joins(),
             first: pattern("firstline", &self.firstline)?,

@@ -1,6 +1,7 @@
 //! `stage.regex`: extracts values with the named groups of a regular expression.
 
 use common::ArgumentError;
+use engine::graph::ComponentError;
 use regex::{CaptureLocations, Regex};
 
 use super::{
@@ -46,7 +47,7 @@ impl RegexStage {
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self) -> Result<Stage, String> {
+    pub(super) fn build(&self) -> Result<Stage, ComponentError> {
         let expression = pattern("expression", &self.expression)?;
         let names = expression.capture_names().enumerate();
         let groups = names.filter_map(|(group, name)| {

@@ -7,7 +7,10 @@ use std::{
 };
 
 use common::meters::counter;
-use engine::{batch::Effects, graph::ComponentContext};
+use engine::{
+    batch::Effects,
+    graph::{ComponentContext, ComponentError, ErrorContext},
+};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
@@ -256,6 +259,6 @@ impl StageBuilder {
 ///
 /// # Errors
 /// Fails if it is invalid.
-pub(super) fn pattern(argument: &str, source: &str) -> Result<regex::Regex, String> {
-    engine::relabel::search(source).map_err(|error| format!("{argument}: {error}"))
+pub(super) fn pattern(argument: &str, source: &str) -> Result<regex::Regex, ComponentError> {
+    engine::relabel::search(source).context(argument)
 }

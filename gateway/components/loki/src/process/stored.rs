@@ -5,6 +5,11 @@ use bytes::Bytes;
 use engine::batch::{Entry, Loki, Stream};
 use prost::Message;
 
+/// A record in the queue is corrupt.
+#[derive(Debug, thiserror::Error)]
+#[error("failed to decode queued lines: {0}")]
+pub(super) struct DecodeError(#[source] prost::DecodeError);
+
 /// The lines in a WAL record. Fields may be added but never changed.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct StoredLines {
@@ -75,8 +80,8 @@ impl StoredLines {
     ///
     /// # Errors
     /// Fails if it was written in an incompatible format.
-    pub(super) fn read(body: &[u8]) -> Result<Self, String> {
-        Self::decode(body).map_err(|error| format!("failed to decode queued lines: {error}"))
+    pub(super) fn read(body: &[u8]) -> Result<Self, DecodeError> {
+        Self::decode(body).map_err(DecodeError)
     }
 
     pub(super) fn loki(self) -> Loki {

@@ -6,6 +6,7 @@ use std::{
 };
 
 use common::{ArgumentError, go_json, go_text::cut};
+use engine::graph::ComponentError;
 use prometheus_client::metrics::counter::Counter;
 use regex::Regex;
 use syntax::ByteSize;
@@ -285,7 +286,7 @@ impl LuhnStage {
 
     /// # Errors
     /// Fails if `skip_regex` is invalid.
-    pub(super) fn build(&self) -> Result<Luhn, String> {
+    pub(super) fn build(&self) -> Result<Luhn, ComponentError> {
         Ok(Luhn {
             delimiters: self.delimiters.clone(),
             digits_min: usize::try_from(self.min_length.max(1)).unwrap_or(usize::MAX),

@@ -170,7 +170,7 @@ impl Worker {
         let mut rounds: Vec<Round> = Vec::new();
         for entry in entries {
             let (context, body) = body_of(&self.key, &entry.record)?;
-            let lines = StoredLines::read(&body)?;
+            let lines = StoredLines::read(&body).map_err(|error| error.to_string())?;
             if let Some(first) = self.written.remove(&lines.known_as) {
                 match self.waiting.get_mut(&first) {
                     Some(position) => *position = Some(entry.position),

@@ -8,6 +8,11 @@ use super::rules::{Exception, Rule, Rules, Target};
 /// A line that contains this marker is exempt from redaction.
 const ALLOWED: &str = "gitleaks:allow";
 
+/// The keywords of the rules cannot be compiled.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid rule keywords: {0}")]
+pub(super) struct KeywordsError(#[source] regex::Error);
+
 /// Matches lines against rules.
 pub(super) struct Detector {
     rules: Rules,
@@ -24,7 +29,7 @@ pub(super) struct Finding {
 }
 
 impl Detector {
-    pub(super) fn new(rules: Rules) -> Result<Self, String> {
+    pub(super) fn new(rules: Rules) -> Result<Self, KeywordsError> {
         let (mut words, mut owners) = (Vec::new(), Vec::new());
         for (at, rule) in rules.rules.iter().enumerate() {
             words.extend(rule.keywords.iter().map(|word| regex::escape(word)));
@@ -34,7 +39,7 @@ impl Detector {
         let mut keywords = RegexSetBuilder::new(words);
         let keywords = keywords.case_insensitive(true).unicode(!is_ascii).build();
         Ok(Self {
-            keywords: keywords.map_err(|error| format!("invalid rule keywords: {error}"))?,
+            keywords: keywords.map_err(KeywordsError)?,
             owners,
             rules,
         })

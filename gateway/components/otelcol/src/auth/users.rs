@@ -19,6 +19,11 @@ use super::{
     htpasswd::Password,
 };
 
+/// A line of a user list is malformed. Holds the line number, because the line may be a secret.
+#[derive(Debug, thiserror::Error)]
+#[error("line {0} is not name:password")]
+pub(super) struct LineError(u32);
+
 /// How logins relate to tenants.
 #[derive(Debug)]
 pub(super) struct TenantRules {
@@ -48,13 +53,13 @@ struct Table {
 ///
 /// # Errors
 /// If a line has no colon. The line is not quoted, because it may be a password.
-pub(super) fn parse(text: &str) -> Result<Vec<(&str, &str)>, String> {
+pub(super) fn parse(text: &str) -> Result<Vec<(&str, &str)>, LineError> {
     let lines = text.lines().map(str::trim).zip(1..);
     let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
     lines
         .map(|(line, number): (&str, u32)| {
             let entry = line.split_once(':');
-            entry.ok_or_else(|| format!("line {number} is not name:password"))
+            entry.ok_or(LineError(number))
         })
         .collect()
 }
@@ -189,7 +194,7 @@ mod tests {
     #[test]
     fn malformed_line_is_reported_by_number() {
         assert_eq!(
-            parse("a:b\n\nsesame").unwrap_err(),
+            parse("a:b\n\nsesame").unwrap_err().to_string(),
             "line 3 is not name:password"
         );
     }

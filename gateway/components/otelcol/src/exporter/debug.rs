@@ -217,7 +217,8 @@ impl Printer {
 
     fn print(&self, signal: Signal, items: u64, body: &Bytes) -> Result<(), String> {
         if self.sampler.allows(signal, false) {
-            self.summarise(&Summary::of(signal, items, body))?;
+            self.summarise(&Summary::of(signal, items, body))
+                .map_err(|error| error.to_string())?;
         }
         if self.verbosity == Verbosity::Basic || !self.sampler.allows(signal, true) {
             return Ok(());
@@ -229,7 +230,7 @@ impl Printer {
         let text = text.map_err(|error| format!("failed to decode the request: {error}"))?;
         let text = text.trim_end_matches('\n');
         match &self.outputs {
-            Some(outputs) => outputs.write(text),
+            Some(outputs) => outputs.write(text).map_err(|error| error.to_string()),
             None => {
                 tracing::info!(target: SHOWN, component_id = %self.component, "{text}");
                 Ok(())
@@ -237,7 +238,7 @@ impl Printer {
         }
     }
 
-    fn summarise(&self, summary: &Summary) -> Result<(), String> {
+    fn summarise(&self, summary: &Summary) -> Result<(), outputs::WriteError> {
         let Summary {
             signal,
             resources,

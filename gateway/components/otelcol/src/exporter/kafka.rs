@@ -340,7 +340,7 @@ impl Arguments {
     }
 
     /// Returns the routing settings for a signal.
-    fn route(&self, signal: Signal) -> Result<Route, String> {
+    fn route(&self, signal: Signal) -> Result<Route, messages::EncodingError> {
         let (block, default_topic) = match signal {
             Signal::Logs => (&self.logs, "otlp_logs"),
             Signal::Metrics => (&self.metrics, "otlp_metrics"),

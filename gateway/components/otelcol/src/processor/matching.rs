@@ -1,7 +1,7 @@
 //! The `include` and `exclude` blocks, which select the items that a processor modifies.
 
 use common::ArgumentError;
-use engine::relabel::search;
+use engine::relabel::{PatternError, search};
 use protos::{
     AttributeValue, Attributes, LogRecord, Metric, Resource, Scope, Signal, Span, edit::Encoded,
 };
@@ -253,7 +253,9 @@ impl Matcher {
         let by = block.match_type;
         let texts = |list: &[String]| match list {
             [] => Ok(None),
-            list => StringMatcher::new(by, list).map(Some),
+            list => StringMatcher::new(by, list)
+                .map(Some)
+                .map_err(|error| error.to_string()),
         };
         let wanted = |blocks: &[AttributeBlock]| -> Result<Vec<AttributeMatcher>, String> {
             blocks
@@ -270,7 +272,7 @@ impl Matcher {
                 item: Item::Metric(names),
             }));
         }
-        let library = |block: &LibraryBlock| -> Result<_, String> {
+        let library = |block: &LibraryBlock| -> Result<_, PatternError> {
             let version = block.version.as_ref().map(std::slice::from_ref);
             let version = version
                 .map(|version| StringMatcher::new(by, version))
@@ -301,7 +303,8 @@ impl Matcher {
                 .libraries
                 .iter()
                 .map(library)
-                .collect::<Result<_, _>>()?,
+                .collect::<Result<_, _>>()
+                .map_err(|error| error.to_string())?,
             item,
         }))
     }
@@ -436,13 +439,13 @@ pub(super) enum StringMatcher {
 }
 
 impl StringMatcher {
-    pub(super) fn new(by: MatchType, list: &[String]) -> Result<Self, String> {
+    pub(super) fn new(by: MatchType, list: &[String]) -> Result<Self, PatternError> {
         match by {
             MatchType::Strict => Ok(Self::Same(list.to_vec())),
             MatchType::Regexp => {
                 let patterns = list.iter().map(|source| search(source));
                 let patterns = patterns.collect::<Result<_, _>>();
-                patterns.map(Self::Found).map_err(|error| error.to_string())
+                patterns.map(Self::Found)
             }
         }
     }

@@ -517,7 +517,7 @@ impl Records {
         signal: Signal,
         admission: Arc<Admission>,
         stop: CancellationToken,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         let arguments = &component.arguments;
         let headers = arguments.header_extraction.as_ref();
         let headers = headers.filter(|extraction| extraction.extract_headers);

@@ -19,6 +19,11 @@ use tokio::time::Instant;
 use super::super::failures::RateLimitedLog;
 use crate::statements;
 
+/// A character encoding is unknown.
+#[derive(Debug, thiserror::Error)]
+#[error("unsupported encoding '{0}'")]
+pub(super) struct EncodingError(String);
+
 /// How multi-line entries are delimited.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
@@ -126,7 +131,7 @@ pub(super) struct Text {
 impl Text {
     /// # Errors
     /// If the encoding is unknown.
-    pub(super) fn new(name: &str) -> Result<Self, String> {
+    pub(super) fn new(name: &str) -> Result<Self, EncodingError> {
         let (charset, is_bytes) = match name.to_ascii_lowercase().as_str() {
             "" | "utf-8" | "utf8" | "utf-8-raw" | "utf8-raw" | "ascii" | "us-ascii" => {
                 (UTF_8.into(), false)
@@ -137,7 +142,7 @@ impl Text {
             "nop" => (X_USER_DEFINED.into(), true),
             other => {
                 let charset = Charset::named(other);
-                let charset = charset.ok_or_else(|| format!("unsupported encoding '{name}'"))?;
+                let charset = charset.ok_or_else(|| EncodingError(name.to_owned()))?;
                 (charset, false)
             }
         };

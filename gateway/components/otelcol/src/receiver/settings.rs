@@ -27,6 +27,14 @@ const HTTP_BODY_SIZE: u64 = 20 << 20;
 /// raises it.
 const PLAIN_SIZE: u64 = 64 << 20;
 
+/// A name in `compression_algorithms` is unknown.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0:?} is not supported: expected \"\", \"gzip\", \"zstd\", \"zlib\", \
+                     \"deflate\", \"snappy\", \"x-snappy-framed\" or \"lz4\""
+)]
+pub struct UnknownCodecError(String);
+
 /// Arguments common to gRPC servers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct GrpcSettings {
@@ -251,14 +259,9 @@ impl HttpSettings {
     }
 
     /// Returns the accepted compression codecs.
-    pub fn codecs(&self) -> Result<Vec<Codec>, String> {
+    pub fn codecs(&self) -> Result<Vec<Codec>, UnknownCodecError> {
         let codec = |name: &String| {
-            Codec::from_content_encoding(name).ok_or_else(|| {
-                format!(
-                    "{name:?} is not supported: expected \"\", \"gzip\", \"zstd\", \"zlib\", \
-                     \"deflate\", \"snappy\", \"x-snappy-framed\" or \"lz4\""
-                )
-            })
+            Codec::from_content_encoding(name).ok_or_else(|| UnknownCodecError(name.clone()))
         };
         self.compression_algorithms.iter().map(codec).collect()
     }

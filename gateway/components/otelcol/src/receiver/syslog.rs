@@ -266,7 +266,7 @@ impl Arguments {
         lines: &Lines,
         bytes_max: usize,
         is_datagram: bool,
-    ) -> Result<Settings, String> {
+    ) -> Result<Settings, ComponentError> {
         let is_text = lines.multiline.is_some() || lines.one_log_per_packet;
         let framing = Framing {
             end: match self.non_transparent_framing_trailer {

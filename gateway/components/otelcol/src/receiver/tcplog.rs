@@ -38,6 +38,15 @@ use super::{
 /// The minimum value of `max_log_size`.
 const LOG_SIZE_MIN: u64 = 64 << 10;
 
+/// A setting of a TCP or UDP listener is invalid. The message follows the name of the argument.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ListenerError {
+    #[error("must be equal to or greater than {LOG_SIZE_MIN} bytes")]
+    LogSize,
+    #[error("must be host:port, such as \"0.0.0.0:514\", but is {0:?}")]
+    Address(String),
+}
+
 /// Arguments of `otelcol.receiver.tcplog`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
@@ -75,24 +84,20 @@ pub struct Arguments {
 }
 
 /// Validates `max_log_size`.
-pub(super) fn check_log_size(size: ByteSize) -> Result<(), String> {
+pub(super) fn check_log_size(size: ByteSize) -> Result<(), ListenerError> {
     if size.bytes() < LOG_SIZE_MIN {
-        Err(format!(
-            "must be equal to or greater than {LOG_SIZE_MIN} bytes"
-        ))
+        Err(ListenerError::LogSize)
     } else {
         Ok(())
     }
 }
 
 /// Validates a listen address.
-pub(super) fn check_address(address: &str) -> Result<(), String> {
+pub(super) fn check_address(address: &str) -> Result<(), ListenerError> {
     if has_port(address) {
         Ok(())
     } else {
-        Err(format!(
-            "must be host:port, such as \"0.0.0.0:514\", but is {address:?}"
-        ))
+        Err(ListenerError::Address(address.to_owned()))
     }
 }
 
@@ -111,14 +116,14 @@ impl Arguments {
         text.map_err(|why| ArgumentError::new("encoding", why))
     }
 
-    fn settings(&self) -> Result<Settings, String> {
+    fn settings(&self) -> Result<Settings, ComponentError> {
         let bytes_max = usize::try_from(self.max_log_size.bytes()).unwrap_or(usize::MAX);
         Ok(Settings {
             split: Trimming::default().split(self.multiline.as_ref(), bytes_max)?,
             text: Text::new(&self.encoding)?,
             is_whole: self.one_log_per_packet,
             framing: None,
-            operators: pipeline(&[]).map_err(|error| error.source.to_string())?,
+            operators: pipeline(&[]).map_err(|error| error.source)?,
             adds_attributes: self.add_attributes,
         })
     }

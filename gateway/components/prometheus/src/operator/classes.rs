@@ -10,6 +10,20 @@ use common::{
 
 use super::http::Http;
 
+/// The scrape classes conflict, or a resource names an unknown one.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ClassError {
+    #[error("has the duplicate name {0:?}")]
+    DuplicateName(String),
+    #[error("can set default = true only once")]
+    SeveralDefaults,
+    #[error(
+        "unknown scrapeClass {0:?}: the component has no scrape_class block \
+                     with that name"
+    )]
+    Unknown(String),
+}
+
 /// Settings for resources that select this class with `scrapeClass`. A resource's own settings take
 /// precedence.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -76,14 +90,14 @@ impl ScrapeClass {
 ///
 /// # Errors
 /// Fails on a duplicate name or on more than one default.
-pub(super) fn check(classes: &[ScrapeClass]) -> Result<(), String> {
+pub(super) fn check(classes: &[ScrapeClass]) -> Result<(), ClassError> {
     for (at, class) in classes.iter().enumerate() {
         let before = &classes[..at];
         if before.iter().any(|other| other.name == class.name) {
-            return Err(format!("has the duplicate name {:?}", class.name));
+            return Err(ClassError::DuplicateName(class.name.clone()));
         }
         if class.default && before.iter().any(|other| other.default) {
-            return Err("can set default = true only once".to_owned());
+            return Err(ClassError::SeveralDefaults);
         }
     }
     Ok(())
@@ -96,17 +110,14 @@ pub(super) fn check(classes: &[ScrapeClass]) -> Result<(), String> {
 pub(super) fn find<'a>(
     classes: &'a [ScrapeClass],
     spec: &serde_json::Value,
-) -> Result<Option<&'a ScrapeClass>, String> {
+) -> Result<Option<&'a ScrapeClass>, ClassError> {
     match spec["scrapeClass"].as_str().unwrap_or_default() {
         "" => Ok(classes.iter().find(|class| class.default)),
         name => {
             let class = classes.iter().find(|class| class.name == name);
-            class.map(Some).ok_or_else(|| {
-                format!(
-                    "unknown scrapeClass {name:?}: the component has no scrape_class block \
-                     with that name"
-                )
-            })
+            class
+                .map(Some)
+                .ok_or_else(|| ClassError::Unknown(name.to_owned()))
         }
     }
 }

@@ -174,7 +174,7 @@ impl<'a> JobBuilder<'a> {
     ) -> (Vec<ScrapeJob>, Vec<String>) {
         match classes::find(&self.arguments.classes, spec) {
             Ok(class) => self.class = class,
-            Err(why) => return (Vec::new(), vec![why]),
+            Err(error) => return (Vec::new(), vec![error.to_string()]),
         }
         M::jobs(arguments, spec, self)
     }

@@ -34,6 +34,11 @@ const NEW: usize = 8;
 /// Minimum number of stale entries that justifies compaction.
 const GONE_MIN: usize = 64;
 
+/// A target has too many series to cache.
+#[derive(Debug, thiserror::Error)]
+#[error("the target's series exceed the cache limit of {TEXT_BYTES_MAX} bytes")]
+pub(super) struct CacheFullError;
+
 /// The series cache of one target.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
@@ -160,7 +165,11 @@ impl Cache {
     ///
     /// # Errors
     /// Fails if the buffer is full.
-    pub(super) fn insert_aside(&mut self, key: &[u8], labels: &[u8]) -> Result<u32, String> {
+    pub(super) fn insert_aside(
+        &mut self,
+        key: &[u8],
+        labels: &[u8],
+    ) -> Result<u32, CacheFullError> {
         let last = self.last;
         let first = self.first;
         let place = self.insert(key, labels)?;
@@ -175,11 +184,9 @@ impl Cache {
     ///
     /// # Errors
     /// Fails if the buffer is full.
-    pub(super) fn insert(&mut self, raw: &[u8], labels: &[u8]) -> Result<u32, String> {
+    pub(super) fn insert(&mut self, raw: &[u8], labels: &[u8]) -> Result<u32, CacheFullError> {
         if self.text.len() + raw.len() + labels.len() > TEXT_BYTES_MAX {
-            return Err(format!(
-                "the target's series exceed the cache limit of {TEXT_BYTES_MAX} bytes"
-            ));
+            return Err(CacheFullError);
         }
         self.complete_index();
         make_room(&mut self.text, raw.len() + labels.len());

@@ -4,6 +4,14 @@ use std::time::SystemTime;
 
 use tokio::{fs::File, io::AsyncWriteExt, sync::Mutex};
 
+/// The scrape failure log cannot be opened.
+#[derive(Debug, thiserror::Error)]
+#[error("failed to open scrape failure log {path}: {source}")]
+pub(super) struct OpenError {
+    path: String,
+    source: std::io::Error,
+}
+
 /// The `scrape_failure_log_file` of a component.
 #[derive(Debug)]
 pub(super) struct FailureLog {
@@ -16,10 +24,12 @@ impl FailureLog {
     ///
     /// # Errors
     /// Fails if the file is not writable.
-    pub(super) async fn open(path: &str, job: &str) -> Result<Self, String> {
+    pub(super) async fn open(path: &str, job: &str) -> Result<Self, OpenError> {
         let file = File::options().append(true).create(true).open(path).await;
-        let file =
-            file.map_err(|error| format!("failed to open scrape failure log {path}: {error}"))?;
+        let file = file.map_err(|source| OpenError {
+            path: path.to_owned(),
+            source,
+        })?;
         Ok(Self {
             file: Mutex::new(file),
             job: job.to_owned(),

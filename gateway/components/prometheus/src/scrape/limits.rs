@@ -2,6 +2,8 @@
 
 use protos::prometheus::{LabelSet, NAME, coarser, count_buckets, schema_of};
 
+use super::{cache::CacheFullError, protocol::HeaderError};
+
 /// Maximum length of a name or value in an error message.
 const SHOWN_BYTES: usize = 50;
 
@@ -41,6 +43,18 @@ impl ScrapeError {
             message,
             exceeded: Some(exceeded),
         }
+    }
+}
+
+impl From<CacheFullError> for ScrapeError {
+    fn from(error: CacheFullError) -> Self {
+        error.to_string().into()
+    }
+}
+
+impl From<HeaderError> for ScrapeError {
+    fn from(error: HeaderError) -> Self {
+        error.to_string().into()
     }
 }
 

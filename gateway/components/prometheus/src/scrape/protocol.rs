@@ -3,6 +3,15 @@
 use http::HeaderValue;
 use protos::prometheus::exposition::Format;
 
+/// A response is in a format that cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum HeaderError {
+    #[error("unknown Content-Type {0:?}, and scrape_fallback_protocol is empty")]
+    ContentType(String),
+    #[error("unsupported Content-Encoding {0:?}: only gzip is accepted")]
+    ContentEncoding(String),
+}
+
 /// An exposition format, as named in `scrape_protocols`.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
@@ -89,15 +98,15 @@ pub(super) fn accept(protocols: &[Protocol], escaping: &str) -> HeaderValue {
 ///
 /// # Errors
 /// Fails if the type is unknown and there is no fallback.
-pub(super) fn format(content_type: &str, fallback: Protocol) -> Result<Format, String> {
+pub(super) fn format(content_type: &str, fallback: Protocol) -> Result<Format, HeaderError> {
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
     match media_type.to_ascii_lowercase().as_str() {
         "application/openmetrics-text" => Ok(Format::OpenMetrics),
         "application/vnd.google.protobuf" => Ok(Format::Protobuf),
         "text/plain" => Ok(Format::Text),
-        _ => fallback.format().ok_or_else(|| {
-            format!("unknown Content-Type {content_type:?}, and scrape_fallback_protocol is empty")
-        }),
+        _ => fallback
+            .format()
+            .ok_or_else(|| HeaderError::ContentType(content_type.to_owned())),
     }
 }
 
@@ -106,12 +115,12 @@ pub(super) fn format(content_type: &str, fallback: Protocol) -> Result<Format, S
 ///
 /// # Errors
 /// Fails on any other compression, which was not requested.
-pub(super) fn is_gzip(encoding: &str) -> Result<bool, String> {
+pub(super) fn is_gzip(encoding: &str) -> Result<bool, HeaderError> {
     match encoding.trim().to_ascii_lowercase().as_str() {
         "gzip" | "x-gzip" => Ok(true),
-        "br" | "compress" | "deflate" | "zstd" => Err(format!(
-            "unsupported Content-Encoding {encoding:?}: only gzip is accepted"
-        )),
+        "br" | "compress" | "deflate" | "zstd" => {
+            Err(HeaderError::ContentEncoding(encoding.to_owned()))
+        }
         _ => Ok(false),
     }
 }
@@ -161,7 +170,9 @@ mod tests {
         }
         assert_eq!(format("", Protocol::OpenMetrics1), Ok(Format::OpenMetrics));
         assert_eq!(format("text/plain", Protocol::Unset), Ok(Format::Text));
-        let error = format("text/html", Protocol::Unset).unwrap_err();
+        let error = format("text/html", Protocol::Unset)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("\"text/html\""), "{error}");
     }
 

@@ -55,6 +55,18 @@ const FUNCTIONS: [(&str, usize, usize); 41] = [
 /// Maximum size of a padded string, because the width may come from the log line.
 const PADDED_BYTES_MAX: usize = 64 << 10;
 
+/// A function call is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CallError {
+    #[error("unknown function {0}()")]
+    Unknown(String),
+    #[error("{name}() does not take {arguments} arguments")]
+    Arity {
+        name: &'static str,
+        arguments: usize,
+    },
+}
+
 /// A function argument.
 #[derive(Clone, Debug)]
 pub(super) enum Argument<'n> {
@@ -67,13 +79,13 @@ pub(super) enum Argument<'n> {
 ///
 /// # Errors
 /// Fails if the function is unknown or the number is wrong.
-pub(super) fn find(name: &str, arguments: usize) -> Result<&'static str, String> {
+pub(super) fn find(name: &str, arguments: usize) -> Result<&'static str, CallError> {
     let known = FUNCTIONS.iter().find(|(known, ..)| *known == name);
-    let (name, least, most) = known.ok_or_else(|| format!("unknown function {name}()"))?;
+    let (name, least, most) = known.ok_or_else(|| CallError::Unknown(name.to_owned()))?;
     if (*least..=*most).contains(&arguments) {
         Ok(name)
     } else {
-        Err(format!("{name}() does not take {arguments} arguments"))
+        Err(CallError::Arity { name, arguments })
     }
 }
 

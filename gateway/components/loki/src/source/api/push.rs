@@ -23,6 +23,11 @@ pub(super) const PAIR_BYTES: u64 = 48;
 /// Maximum memory per JSON array or object, without its strings.
 const JSON_BYTES: u64 = 128;
 
+/// The body of a push request is not valid JSON.
+#[derive(Debug, thiserror::Error)]
+#[error("the request is not valid Loki push JSON: {0}")]
+pub(super) struct JsonError(#[source] serde_json::Error);
+
 /// The contents of a request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Push {
@@ -96,11 +101,10 @@ pub(super) fn read_protobuf(body: &[u8]) -> Push {
 ///
 /// # Errors
 /// If it is not a valid push request.
-pub(super) fn read_json(body: &[u8]) -> Result<Push, String> {
+pub(super) fn read_json(body: &[u8]) -> Result<Push, JsonError> {
     // Invalid UTF-8 in a line is replaced instead of failing the request.
     let text = String::from_utf8_lossy(body);
-    let request: Request = serde_json::from_str(&text)
-        .map_err(|error| format!("the request is not valid Loki push JSON: {error}"))?;
+    let request: Request = serde_json::from_str(&text).map_err(JsonError)?;
     let mut push = Push::default();
     for stream in request.streams.unwrap_or_default() {
         let labels = match stream.labels {
@@ -349,7 +353,7 @@ mod tests {
                 "expected a string",
             ),
         ] {
-            let error = read_json(body.as_bytes()).unwrap_err();
+            let error = read_json(body.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(words), "{body}: {error}");
         }
     }
@@ -373,7 +377,7 @@ mod tests {
         );
         assert_eq!(read_json(body.as_bytes()).unwrap().streams, [expected]);
         for empty in ["{}", r#"{"streams": null}"#] {
-            assert_eq!(read_json(empty.as_bytes()), Ok(Push::default()));
+            assert_eq!(read_json(empty.as_bytes()).unwrap(), Push::default());
         }
     }
 

@@ -218,7 +218,9 @@ impl Service {
         let mut push = match (form, is_json) {
             (Form::Raw, _) => return Ok((self.raw(&plain, times), share)),
             (Form::Otlp, _) => otlp::read(&plain, now()),
-            (Form::Push, true) => push::read_json(&plain).map_err(malformed)?,
+            (Form::Push, true) => {
+                push::read_json(&plain).map_err(|error| malformed(error.to_string()))?
+            }
             (Form::Push, false) => push::read_protobuf(&plain),
         };
         // Each stream gets a copy of the configured labels and of the tenant.

@@ -5,6 +5,23 @@
 
 use engine::batch::Codec;
 
+/// A compression setting does not fit the protocol or the algorithm.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CompressionError {
+    #[error(
+        "compression \"zlib\" and \"deflate\" are not supported by gRPC; use \"gzip\", \
+                 \"zstd\", \"snappy\" or \"none\""
+    )]
+    NotForGrpc,
+    #[error(
+        "compression_params.level requires compression \"gzip\", \"zlib\", \
+                     \"deflate\" or \"zstd\""
+    )]
+    NoLevels,
+    #[error("compression_params.level = {level} is outside the range {min} to {max}")]
+    Level { level: i64, min: i32, max: i32 },
+}
+
 /// A compression algorithm for requests.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
@@ -48,13 +65,9 @@ impl Compression {
     /// # Errors
     /// Fails if gRPC does not support the algorithm. Alloy reports this only when the exporter
     /// starts.
-    pub fn for_grpc(self) -> Result<Codec, String> {
+    pub fn for_grpc(self) -> Result<Codec, CompressionError> {
         match self {
-            Self::Zlib | Self::Deflate => Err(
-                "compression \"zlib\" and \"deflate\" are not supported by gRPC; use \"gzip\", \
-                 \"zstd\", \"snappy\" or \"none\""
-                    .to_owned(),
-            ),
+            Self::Zlib | Self::Deflate => Err(CompressionError::NotForGrpc),
             Self::Snappy => Ok(Codec::SnappyFramed),
             other => Ok(other.for_http()),
         }
@@ -64,27 +77,23 @@ impl Compression {
     ///
     /// # Errors
     /// Fails if the algorithm has no levels or the level is out of range.
-    pub fn check_level(self, level: i64) -> Result<i32, String> {
+    pub fn check_level(self, level: i64) -> Result<i32, CompressionError> {
         let levels = match self {
             Self::Gzip | Self::Zlib | Self::Deflate => 0..=9,
             Self::Zstd => 1..=22,
             Self::Snappy | Self::None | Self::Empty => {
-                return Err(
-                    "compression_params.level requires compression \"gzip\", \"zlib\", \
-                     \"deflate\" or \"zstd\""
-                        .to_owned(),
-                );
+                return Err(CompressionError::NoLevels);
             }
         };
         match i32::try_from(level) {
             // In the Collector, -1 selects the default level.
             Ok(-1) if self != Self::Zstd => Ok(6),
             Ok(level) if levels.contains(&level) => Ok(level),
-            _ => Err(format!(
-                "compression_params.level = {level} is outside the range {} to {}",
-                levels.start(),
-                levels.end()
-            )),
+            _ => Err(CompressionError::Level {
+                level,
+                min: *levels.start(),
+                max: *levels.end(),
+            }),
         }
     }
 }
@@ -102,6 +111,7 @@ mod tests {
             Compression::Zlib
                 .for_grpc()
                 .unwrap_err()
+                .to_string()
                 .contains("use \"gzip\"")
         );
         assert_eq!(Compression::Empty.for_grpc(), Ok(Codec::Identity));

@@ -10,11 +10,18 @@ mod queue;
 mod retry;
 mod tls;
 
-pub use compression::Compression;
-pub use headers::header_map;
+pub use compression::{Compression, CompressionError};
+pub use headers::{HeaderError, header_map};
 pub use queue::SendingQueue;
 pub use retry::RetryOnFailure;
 pub use tls::{ClientTlsBlock, ready};
+
+/// A buffer size is too large. Holds the name of the argument.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "client.{0} must not exceed 64MiB, because every connection allocates a buffer of that size"
+)]
+pub struct BufferSizeError(String);
 
 /// Converts a timeout argument, where zero means no timeout.
 pub fn limit(timeout: Duration) -> Duration {
@@ -32,12 +39,9 @@ const BUFFER_BYTES_MAX: u64 = 64 << 20;
 ///
 /// # Errors
 /// Fails if it exceeds the largest possible request.
-pub fn buffer(argument: &str, size: ByteSize) -> Result<usize, String> {
+pub fn buffer(argument: &str, size: ByteSize) -> Result<usize, BufferSizeError> {
     match usize::try_from(size.bytes()) {
         Ok(bytes) if size.bytes() <= BUFFER_BYTES_MAX => Ok(bytes),
-        _ => Err(format!(
-            "client.{argument} must not exceed 64MiB, because every connection allocates a \
-             buffer of that size"
-        )),
+        _ => Err(BufferSizeError(argument.to_owned())),
     }
 }

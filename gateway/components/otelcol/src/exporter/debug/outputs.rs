@@ -7,6 +7,14 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
+/// Writing to an output failed.
+#[derive(Debug, thiserror::Error)]
+#[error("failed to write to {output}: {source}")]
+pub(super) struct WriteError {
+    output: String,
+    source: std::io::Error,
+}
+
 /// Standard streams and files. Files are opened on the first write.
 #[derive(Debug)]
 pub(super) struct Outputs(Mutex<Vec<Output>>);
@@ -34,14 +42,17 @@ impl Outputs {
     }
 
     /// Writes a line to every output.
-    pub(super) fn write(&self, text: &str) -> Result<(), String> {
+    pub(super) fn write(&self, text: &str) -> Result<(), WriteError> {
         let text = format!("{text}\n");
         // A panic cannot leave an output in an inconsistent state.
         let mut outputs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut fault = Ok(());
         for output in outputs.iter_mut() {
             if let Err(error) = output.write(text.as_bytes()) {
-                fault = Err(format!("failed to write to {}: {error}", output.name()));
+                fault = Err(WriteError {
+                    output: output.name().to_string(),
+                    source: error,
+                });
             }
         }
         fault
@@ -83,7 +94,7 @@ mod tests {
         let bad = folder.path().join("absent/out").display().to_string();
         let outputs = Outputs::new(&[bad.clone(), good]);
         for text in ["one", "two"] {
-            assert!(outputs.write(text).unwrap_err().contains(&bad));
+            assert!(outputs.write(text).unwrap_err().to_string().contains(&bad));
         }
         assert_eq!(
             std::fs::read_to_string(&path).unwrap(),

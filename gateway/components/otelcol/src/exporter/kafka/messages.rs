@@ -11,6 +11,21 @@ use engine::{
 use protos::{AttributeValue, Grain, LogRecord, Resource, Signal, Span, resources, split};
 use xxhash_rust::xxh3::xxh3_128;
 
+/// An encoding cannot be used. The message follows the name of the argument.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EncodingError {
+    #[error(
+        "uses the encoding {0:?}, which is not supported; use \"otlp_proto\" or \
+                 \"otlp_json\""
+    )]
+    Unsupported(String),
+    #[error(
+        "has an unknown encoding {0:?}; use \"otlp_proto\", \"otlp_json\" or, for \
+                 logs, \"raw\""
+    )]
+    Unknown(String),
+}
+
 /// A message encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Encoding {
@@ -58,19 +73,15 @@ type Records = Vec<(String, Vec<Message>)>;
 
 impl Encoding {
     /// Parses an encoding name. An empty name selects protobuf.
-    pub(super) fn named(signal: Signal, name: &str) -> Result<Self, String> {
+    pub(super) fn named(signal: Signal, name: &str) -> Result<Self, EncodingError> {
         match name {
             "" | "otlp_proto" => Ok(Self::Protobuf),
             "otlp_json" => Ok(Self::Json),
             "raw" if signal == Signal::Logs => Ok(Self::Raw),
-            "jaeger_proto" | "jaeger_json" | "zipkin_proto" | "zipkin_json" => Err(format!(
-                "uses the encoding {name:?}, which is not supported; use \"otlp_proto\" or \
-                 \"otlp_json\""
-            )),
-            _ => Err(format!(
-                "has an unknown encoding {name:?}; use \"otlp_proto\", \"otlp_json\" or, for \
-                 logs, \"raw\""
-            )),
+            "jaeger_proto" | "jaeger_json" | "zipkin_proto" | "zipkin_json" => {
+                Err(EncodingError::Unsupported(name.to_owned()))
+            }
+            _ => Err(EncodingError::Unknown(name.to_owned())),
         }
     }
 }

@@ -7,7 +7,10 @@ use common::{
     blocks::http_client::{HttpClientArguments, TlsConfig},
     kubernetes::{Access, watch::Selector},
 };
-use engine::{graph::ComponentError, relabel::search};
+use engine::{
+    graph::ComponentError,
+    relabel::{PatternError, search},
+};
 use regex::Regex;
 use syntax::stdlib::{Environment, System};
 
@@ -163,12 +166,12 @@ impl Field {
     ///
     /// # Errors
     /// Fails if it is invalid.
-    pub(super) fn pattern(&self) -> Result<Option<Regex>, String> {
+    pub(super) fn pattern(&self) -> Result<Option<Regex>, PatternError> {
         if self.key_regex.is_empty() {
             return Ok(None);
         }
         let pattern = search(&format!("^(?:{})$", self.key_regex));
-        pattern.map(Some).map_err(|error| error.to_string())
+        pattern.map(Some)
     }
 
     fn check(&self) -> Result<(), ArgumentError> {
@@ -431,14 +434,12 @@ impl Exclude {
     ///
     /// # Errors
     /// Fails if one is invalid.
-    pub(super) fn patterns(&self) -> Result<Vec<Regex>, String> {
+    pub(super) fn patterns(&self) -> Result<Vec<Regex>, PatternError> {
         let mut names: Vec<&str> = self.pods.iter().map(|pod| &*pod.name).collect();
         if names.is_empty() {
             names.extend(["jaeger-agent", "jaeger-collector"]);
         }
         let patterns = names.into_iter().map(search);
-        patterns
-            .collect::<Result<_, _>>()
-            .map_err(|error| error.to_string())
+        patterns.collect()
     }
 }

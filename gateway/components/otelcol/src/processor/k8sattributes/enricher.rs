@@ -6,6 +6,7 @@ use std::{
 };
 
 use common::kubernetes::watch::join;
+use engine::relabel::PatternError;
 use prometheus_client::metrics::counter::Counter;
 use protos::{AttributeValue, Resource, Signal, edit::edit, resources};
 
@@ -46,7 +47,7 @@ struct Enrichment {
 impl Enricher {
     /// # Errors
     /// Fails if a regular expression is invalid.
-    pub(super) fn new(arguments: &Arguments, misses: Counter) -> Result<Self, String> {
+    pub(super) fn new(arguments: &Arguments, misses: Counter) -> Result<Self, PatternError> {
         let associations = PodAssociation::all(&arguments.pod_associations);
         let rules = Arc::new(Rules::new(&arguments.extract)?);
         let excluded = arguments.exclude.patterns()?;

@@ -3,6 +3,7 @@
 use std::{borrow::Cow, collections::BTreeSet};
 
 use common::kubernetes::watch::join;
+use engine::relabel::PatternError;
 use protos::edit::Encoded;
 use regex::Regex;
 
@@ -71,7 +72,7 @@ pub(super) struct Rules {
 impl Rules {
     /// # Errors
     /// Fails if a regular expression is invalid.
-    pub(super) fn new(extract: &Extract) -> Result<Self, String> {
+    pub(super) fn new(extract: &Extract) -> Result<Self, PatternError> {
         let rules = |fields: &[Field]| fields.iter().map(Rule::new).collect::<Result<Vec<_>, _>>();
         let mut annotations = rules(&extract.annotations)?;
         if extract.otel_annotations {
@@ -342,7 +343,7 @@ fn mark(rules: &[Rule], kind: Kind, what: &str, marks: &KeyValues, found: &mut A
 }
 
 impl Rule {
-    fn new(field: &Field) -> Result<Self, String> {
+    fn new(field: &Field) -> Result<Self, PatternError> {
         let key = match field.pattern()? {
             Some(pattern) => Key::Pattern(pattern),
             None => Key::Name(field.key.clone()),

@@ -28,6 +28,15 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 /// The size of a decision: a trace ID and a sampled flag.
 const DECISION_BYTES: usize = size_of::<TraceId>() + 1;
 
+/// The journal of decisions cannot be opened, read or written.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum JournalError {
+    #[error(transparent)]
+    Wal(#[from] wal::Error),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
 #[derive(Debug)]
 pub(super) struct Journal {
     log: wal::Wal,
@@ -66,7 +75,7 @@ impl Journal {
         log: &wal::Wal,
         name: String,
         keep: usize,
-    ) -> Result<(Self, RecoveredDecisions), String> {
+    ) -> Result<(Self, RecoveredDecisions), JournalError> {
         let opened = {
             let log = log.clone();
             // Creating a queue does an fsync.
@@ -75,9 +84,9 @@ impl Journal {
                 Ok::<_, wal::Error>((queue, log.tally(&name)?))
             })
         };
-        let opened = opened.await.map_err(|error| error.to_string())?;
-        let (queue, mark) = opened.map_err(|error| error.to_string())?;
-        let reader = queue.reader().map_err(|error| error.to_string())?;
+        let opened = opened.await?;
+        let (queue, mark) = opened?;
+        let reader = queue.reader()?;
         let unmarked = Some(mark.clone()).filter(|mark| mark.get() == 0);
         let mut journal = Self {
             log: log.clone(),
@@ -97,13 +106,13 @@ impl Journal {
         Ok((journal, recovered))
     }
 
-    async fn read(&mut self) -> Result<RecoveredDecisions, String> {
+    async fn read(&mut self) -> Result<RecoveredDecisions, JournalError> {
         let (mut recovered, mut last) = (RecoveredDecisions::default(), wal::Position::default());
         while (self.pages.len() as u64) < self.queue.pending_records() {
             let Ok(entry) = timeout(READ_WAIT, self.reader.next()).await else {
                 continue;
             };
-            let entry = entry.map_err(|error| error.to_string())?;
+            let entry = entry?;
             let (mark, read, decisions) = decode(entry.record.payload);
             let is_own = mark == self.mark;
             if is_own {
@@ -135,7 +144,7 @@ impl Journal {
         &mut self,
         read: wal::Position,
         decisions: &[(TraceId, bool)],
-    ) -> Result<(), String> {
+    ) -> Result<(), JournalError> {
         let empty = self.is_resumed.then(Default::default);
         let pages = empty.into_iter().chain([(read, decisions)]);
         let append = |(read, decisions): (_, &[_])| wal::Append {
@@ -150,11 +159,11 @@ impl Journal {
         let mark = self.unmarked.iter().map(|place| (place.clone(), self.mark));
         let appends = pages.clone().map(append).collect();
         let committed = self.log.commit_counting(appends, mark.collect());
-        committed.await.map_err(|error| error.to_string())?;
+        committed.await?;
         (self.unmarked, self.is_resumed) = (None, false);
         for (read, decisions) in pages {
             let entry = self.reader.next().await;
-            let entry = entry.map_err(|error| error.to_string())?;
+            let entry = entry?;
             self.add(entry.position, read, decisions.len());
         }
         Ok(())

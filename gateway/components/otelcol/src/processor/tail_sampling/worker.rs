@@ -164,7 +164,9 @@ impl Worker {
             key.journal_name(common.ctx.id()),
         );
         let keep = rules.sampled_max + rules.not_sampled_max;
-        let (journal, recovered) = Journal::open(log, name, keep).await?;
+        let (journal, recovered) = Journal::open(log, name, keep)
+            .await
+            .map_err(|error| error.to_string())?;
         let rebalance = common.sharing.clone().map(|sharing| {
             let mut owners = sharing.owners();
             owners.mark_changed();

@@ -9,6 +9,19 @@ use ottl::TimeFormat;
 use regex::Regex;
 use syntax::pattern::group_name;
 
+/// The ordering criteria are invalid. The message follows the name of the argument.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OrderError {
+    #[error(transparent)]
+    Pattern(#[from] engine::relabel::PatternError),
+    #[error("has the regex_key {0:?}, which is not a group of regex")]
+    UnknownGroup(String),
+    #[error("failed to load location {0}")]
+    Location(String),
+    #[error(transparent)]
+    Layout(#[from] ottl::TimeFormatError),
+}
+
 /// Reads only the first matching files in a given order.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
@@ -106,11 +119,10 @@ impl OrderingCriteria {
             .map_err(|why| ArgumentError::new("sort_by", why))
     }
 
-    pub(super) fn order(&self) -> Result<Order, String> {
-        let compile = |source: &str| search(source).map_err(|error| error.to_string());
+    pub(super) fn order(&self) -> Result<Order, OrderError> {
         let regex = match self.regex.as_str() {
             "" => None,
-            source => Some(compile(source)?),
+            source => Some(search(source)?),
         };
         let names: Vec<&str> = regex
             .iter()
@@ -122,9 +134,7 @@ impl OrderingCriteria {
             let key = sort.regex_key.clone();
             let is_known = names.contains(&key.as_str()) || sort.sort_type == SortType::Modified;
             if !is_known {
-                return Err(format!(
-                    "has the regex_key {key:?}, which is not a group of regex"
-                ));
+                return Err(OrderError::UnknownGroup(key));
             }
             let made = match sort.sort_type {
                 SortType::Numeric => Sort::Numeric(key),
@@ -132,12 +142,8 @@ impl OrderingCriteria {
                 SortType::Modified => Sort::Modified,
                 SortType::Timestamp => {
                     let zone = TimeZone::get(&sort.location)
-                        .map_err(|_| format!("failed to load location {}", sort.location))?;
-                    Sort::Timestamp(
-                        key,
-                        TimeFormat::new(&sort.layout).map_err(|error| error.to_string())?,
-                        zone,
-                    )
+                        .map_err(|_| OrderError::Location(sort.location.clone()))?;
+                    Sort::Timestamp(key, TimeFormat::new(&sort.layout)?, zone)
                 }
             };
             Ok((made, sort.ascending))
@@ -145,7 +151,7 @@ impl OrderingCriteria {
         let group = match self.group_by.as_str() {
             "" => None,
             name if names.contains(&name) => Some(Group::Named(name.to_owned())),
-            source => Some(Group::Other(compile(source)?)),
+            source => Some(Group::Other(search(source)?)),
         };
         Ok(Order {
             sorts: sorts.collect::<Result<_, _>>()?,

@@ -22,6 +22,15 @@ use super::super::admission::complete;
 /// Estimated memory for one parsed JSON value and its OTLP copy.
 const JSON_VALUE_BYTES: u64 = 256;
 
+/// An encoding cannot be used. The message follows the name of the argument.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EncodingError {
+    #[error("has an unknown character set in encoding {0:?}")]
+    Charset(String),
+    #[error("has the unsupported encoding {name:?}: expected {known}")]
+    Unsupported { name: String, known: String },
+}
+
 /// The encoding of record values.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Encoding {
@@ -46,7 +55,7 @@ impl Encoding {
     ///
     /// # Errors
     /// If the signal does not support it.
-    pub(super) fn named(signal: Signal, name: &str) -> Result<Self, String> {
+    pub(super) fn named(signal: Signal, name: &str) -> Result<Self, EncodingError> {
         let text = name.strip_prefix("text_");
         let charset = text.and_then(|label| Charset::for_label(label.as_bytes()));
         Ok(match (signal, name) {
@@ -59,10 +68,9 @@ impl Encoding {
             (Signal::Logs, "raw") => Self::Raw,
             (Signal::Logs, "text") => Self::Text(encoding_rs::UTF_8),
             (Signal::Logs, "json") => Self::Body,
-            (Signal::Logs, _) if text.is_some() => Self::Text(
-                charset
-                    .ok_or_else(|| format!("has an unknown character set in encoding {name:?}"))?,
-            ),
+            (Signal::Logs, _) if text.is_some() => {
+                Self::Text(charset.ok_or_else(|| EncodingError::Charset(name.to_owned()))?)
+            }
             _ => {
                 let others = match signal {
                     Signal::Logs => ", \"raw\", \"text\" or \"json\"",
@@ -72,9 +80,10 @@ impl Encoding {
                     }
                 };
                 let known = format!("\"otlp_proto\", \"otlp_json\"{others}");
-                return Err(format!(
-                    "has the unsupported encoding {name:?}: expected {known}"
-                ));
+                return Err(EncodingError::Unsupported {
+                    name: name.to_owned(),
+                    known,
+                });
             }
         })
     }
@@ -192,7 +201,8 @@ mod tests {
 
     fn read(signal: Signal, encoding: &str, value: &[u8]) -> Result<String, String> {
         let share = Share::new(engine::batch::MemoryBudget::new(1 << 20));
-        let request = Encoding::named(signal, encoding)?.request(signal, value, 7, share);
+        let named = Encoding::named(signal, encoding).map_err(|error| error.to_string())?;
+        let request = named.request(signal, value, 7, share);
         let request = request.map_err(|refusal| refusal.to_string())?.body;
         protos::check(signal, &request, &Budget::default()).map_err(|error| error.to_string())?;
         assert_eq!(protos::count_items(signal, &request), 1, "{encoding}");
