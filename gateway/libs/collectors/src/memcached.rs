@@ -180,9 +180,9 @@ impl Memcached {
     pub async fn collect(&self, exposition: &mut Exposition) {
         let mut page = Page::new(exposition);
         let asked = self.fetch_stats().await;
-        let why = asked.as_ref().err();
-        if self.said.should_log("server", why.map(String::as_str)) {
-            let (place, why) = (&self.place, why.map_or("", String::as_str));
+        let why = asked.as_ref().err().map(ToString::to_string);
+        if self.said.should_log("server", why.as_deref()) {
+            let (place, why) = (&self.place, why.unwrap_or_default());
             tracing::warn!("failed to collect metrics from memcached at {place}: {why}");
         }
         let is_up = f64::from(u8::from(asked.is_ok()));

@@ -43,7 +43,7 @@ use common::{
 use encoding::Encoding;
 use engine::{
     batch::{self, Codec, RefusalKind, Tenant},
-    graph::{self, ComponentContext, ComponentError, Health},
+    graph::{self, ComponentContext, ComponentError, ErrorContext, Health},
 };
 use futures::future::{join_all, try_join_all};
 use group::{PerRecord, RecordGroup};
@@ -486,7 +486,7 @@ impl Component {
                 let options = component.arguments.options(signal, name, default_topic)?;
                 let intake = Records::new(component, signal, admission, all.clone())?;
                 let ended = consumer::run(cluster, &options, &intake, all).await;
-                ended.map_err(|error| format!("{name}: {error}"))
+                ended.context(name)
             }
         });
         let ended = try_join_all(members).await;

@@ -199,7 +199,7 @@ impl Arguments {
                 };
                 let database = block.database();
                 Ok(vec![database.map_err(|error| {
-                    ("connection_string", error.to_string())
+                    ArgumentError::new("connection_string", error)
                 })?])
             }
             _ => wrong("and database blocks are mutually exclusive"),
