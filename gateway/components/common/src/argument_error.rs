@@ -4,8 +4,6 @@ use std::fmt;
 
 use syntax::decode::Invalid;
 
-use crate::{ArgumentError, ArgumentWarning};
-
 /// An invalid argument, such as `poll_timeout must be greater than 0`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{argument} {message}")]
