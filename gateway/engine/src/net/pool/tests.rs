@@ -94,8 +94,8 @@ async fn idempotent_requests_are_resent_after_a_stale_connection() {
     let url = format!("http://{address}/");
     for _ in 0..3 {
         assert_eq!(
-            ask(&pool, request(Method::GET, &url)).await,
-            Ok(StatusCode::OK)
+            ask(&pool, request(Method::GET, &url)).await.unwrap(),
+            StatusCode::OK
         );
     }
     let lost = ask(&pool, request(Method::POST, &url)).await;
@@ -104,7 +104,10 @@ async fn idempotent_requests_are_resent_after_a_stale_connection() {
     let key = HeaderValue::from_static("1");
     repeatable.headers_mut().insert("Idempotency-Key", key);
     for _ in 0..2 {
-        assert_eq!(ask(&pool, repeatable.clone()).await, Ok(StatusCode::OK));
+        assert_eq!(
+            ask(&pool, repeatable.clone()).await.unwrap(),
+            StatusCode::OK
+        );
     }
 }
 
@@ -149,7 +152,7 @@ async fn requests_wait_at_the_connection_limit() {
     let url = format!("http://{address}/");
     let all = (0..20).map(|_| ask(&pool, request(Method::POST, &url)));
     for answer in futures::future::join_all(all).await {
-        assert_eq!(answer, Ok(StatusCode::OK));
+        assert_eq!(answer.unwrap(), StatusCode::OK);
     }
 }
 
@@ -254,7 +257,7 @@ async fn certificate_change_replaces_connections() {
             std::fs::write(&path, format!("{}\n", made.cert.pem())).unwrap();
         }
         let status = ask(&pool, request(Method::POST, &url)).await;
-        assert_eq!(status, Ok(StatusCode::OK));
+        assert_eq!(status.unwrap(), StatusCode::OK);
         assert_eq!(connections.load(Ordering::Relaxed), expected);
     }
 }
@@ -274,6 +277,6 @@ async fn unusual_response_headers_are_accepted() {
         .await;
         let request = request(Method::GET, &format!("http://{address}/"));
         let status = ask(&pool(dial::Settings::default()), request).await;
-        assert_eq!(status, Ok(StatusCode::OK), "{headers}");
+        assert_eq!(status.unwrap(), StatusCode::OK, "{headers}");
     }
 }
