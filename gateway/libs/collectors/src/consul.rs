@@ -517,4 +517,13 @@ mod tests {
         .await;
         assert!(text.contains("\nconsul_up 1\n"), "{text}");
     }
+
+    #[tokio::test]
+    async fn missing_key_prefix_is_not_a_failure() {
+        for (status, expected) in [(404, Some(Vec::new())), (500, None)] {
+            let web = serving(&[("/v1/kv/limits?recurse&stale", status, "")]);
+            let consul = Consul::new(web, "consul:8500".to_owned(), options());
+            assert_eq!(consul.keys().await, expected, "{status}");
+        }
+    }
 }

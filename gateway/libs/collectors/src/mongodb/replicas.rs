@@ -222,3 +222,21 @@ fn members(look: &mut Scrape<'_, '_>, status: &Document, help: &str) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn standalone_server_is_recognised_by_the_error_code() {
+        let error = |code_name: &str| MongoError::Command {
+            code_name: code_name.to_owned(),
+            message: "failed".to_owned(),
+        };
+        assert!(is_alone(&error("NoReplicationEnabled")));
+        assert!(is_alone(&error("NotYetInitialized")));
+        assert!(!is_alone(&error("Unauthorized")));
+        assert_eq!(error("Unauthorized").to_string(), "failed (Unauthorized)");
+        assert_eq!(error("").to_string(), "failed");
+    }
+}
