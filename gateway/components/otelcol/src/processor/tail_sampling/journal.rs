@@ -34,6 +34,8 @@ pub(super) enum JournalError {
     #[error(transparent)]
     Wal(#[from] wal::Error),
     #[error(transparent)]
+    Commit(#[from] wal::CommitError),
+    #[error(transparent)]
     Task(#[from] tokio::task::JoinError),
 }
 
