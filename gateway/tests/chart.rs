@@ -21,8 +21,8 @@ use k8s_openapi::api::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
+use test_support::corten;
 
-const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/kubernetes/corten");
 
 fn helm() -> Command {
@@ -69,7 +69,7 @@ impl Release {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, release.config()).unwrap();
         let arguments = release.arguments();
-        let output = Command::new(CORTEN)
+        let output = corten()
             .arg("validate")
             .args(arguments.iter().filter(|it| it.starts_with("--config.")))
             .arg(file.path())

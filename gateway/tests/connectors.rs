@@ -10,14 +10,12 @@ use std::{
 
 use axum::{Router, body::Bytes, extract::State, routing::post};
 use http::Method;
-use loadtest::{ports, testkit};
 use protos::otlp::{
     ExportMetricsServiceRequest, Message,
     metrics::v1::{metric::Data, number_data_point::Value},
 };
 use serde_json::json;
-
-const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
+use test_support::{free_address, wait_until};
 
 /// The number of kills, each while spans are arriving.
 const KILLS: u32 = 6;
@@ -66,7 +64,7 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
     let router = Router::new().route("/v1/metrics", post(take));
     let router = router.with_state(counts.clone());
     tokio::spawn(async move { axum::serve(listener, router).await });
-    let receiver = ports::free(1).unwrap()[0].to_string();
+    let receiver = free_address().to_string();
     let configuration = format!(
         "otelcol.receiver.otlp \"in\" {{
             http {{ endpoint = \"{receiver}\" }}
@@ -88,14 +86,20 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
         }}"
     );
     let folder = tempfile::tempdir().unwrap();
-    let start = || testkit::Gateway::start(CORTEN, folder.path(), &configuration, &[]);
+    let start = || test_support::Gateway::start(folder.path(), &configuration, &[]);
     let json = [("content-type", "application/json")];
     let (mut acknowledged, mut open) = (0, 0);
     for kill in 0..KILLS {
         let mut gateway = start().await.unwrap();
         let sending = async {
             for count in (1..).map(|number| 1 + number % 7) {
-                let sent = testkit::ask(&receiver, Method::POST, "/v1/traces", &json, spans(count));
+                let sent = test_support::http_request(
+                    &receiver,
+                    Method::POST,
+                    "/v1/traces",
+                    &json,
+                    spans(count),
+                );
                 match sent.await {
                     Ok((200, _)) => acknowledged += count,
                     // The gateway was killed, and may have accepted the spans.
@@ -112,12 +116,7 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
     let gateway = start().await.unwrap();
     let total = || counts.lock().unwrap().values().sum::<i64>();
     let acknowledged = i64::try_from(acknowledged).unwrap();
-    for _ in 0..600 {
-        if total() >= acknowledged {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    wait_until(async || total() >= acknowledged).await;
     gateway.end().await.unwrap();
     let most = acknowledged + i64::try_from(open).unwrap();
     assert!(

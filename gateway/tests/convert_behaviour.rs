@@ -3,7 +3,9 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
-use std::{fs, process::Command};
+use std::fs;
+
+use test_support::{capture, corten};
 
 /// Converts `source` on load and runs `corten test` with the given test body.
 #[track_caller]
@@ -16,17 +18,9 @@ fn check(format: &str, source: &str, test: &str) {
         format!("test \"a\" {{\nconfig = \"source\"\n{test}\n}}\n"),
     )
     .unwrap();
-    let output = Command::new(env!("CARGO_BIN_EXE_corten"))
-        .args(["test", "--config.format", format])
-        .arg(path)
-        .output()
-        .unwrap();
-    let report = [output.stdout, output.stderr].concat();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&report)
-    );
+    let arguments = ["test", "--config.format", format];
+    let (status, report) = capture(corten().args(arguments).arg(path));
+    assert!(status.success(), "{report}");
 }
 
 #[test]

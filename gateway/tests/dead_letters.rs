@@ -4,7 +4,6 @@
 
 use std::{
     path::Path,
-    process::Command,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
@@ -12,10 +11,8 @@ use std::{
 };
 
 use axum::{Router, body::Bytes, extract::State, http::StatusCode, routing::post};
-use loadtest::{ports, testkit};
 use serde_json::{Value, json};
-
-const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
+use test_support::{capture, corten, free_address};
 
 /// A backend that rejects poison lines unless it is lenient.
 #[derive(Clone, Default)]
@@ -59,13 +56,13 @@ fn count(body: &[u8], word: &str) -> usize {
 }
 
 struct Gateway {
-    program: testkit::Gateway,
+    program: test_support::Gateway,
     http: String,
 }
 
 impl Gateway {
     async fn start(folder: &Path, backend: &str) -> Self {
-        let http = ports::free(1).unwrap()[0].to_string();
+        let http = free_address().to_string();
         let configuration = format!(
             "livedebugging {{ enabled = true }}
             otelcol.receiver.otlp \"in\" {{
@@ -79,7 +76,7 @@ impl Gateway {
                 }}
             }}"
         );
-        let program = testkit::Gateway::start(CORTEN, folder, &configuration, &[]).await;
+        let program = test_support::Gateway::start(folder, &configuration, &[]).await;
         let program = program.unwrap();
         Self { program, http }
     }
@@ -106,7 +103,7 @@ async fn ask(
     body: String,
 ) -> (u16, String) {
     let method = method.parse().unwrap();
-    let answer = testkit::ask(address, method, path, headers, body).await;
+    let answer = test_support::http_request(address, method, path, headers, body).await;
     answer.unwrap()
 }
 
@@ -117,14 +114,14 @@ fn logs(lines: &[&str]) -> String {
 }
 
 fn command(arguments: &[&str], data: &Path) -> (bool, String) {
-    let output = Command::new(CORTEN)
-        .args(["wal", "dead-letters"])
-        .args(arguments)
-        .arg(format!("--storage.path={}", data.display()))
-        .output()
-        .unwrap();
-    let text = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8(text).unwrap())
+    let storage = format!("--storage.path={}", data.display());
+    let (status, text) = capture(
+        corten()
+            .args(["wal", "dead-letters"])
+            .args(arguments)
+            .arg(storage),
+    );
+    (status.success(), text)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -232,12 +229,10 @@ async fn paused_destination_receives_nothing_until_resumed() {
         let outcome = ",outcome=\"delivered\",reason=\"\"";
         row("corten_ledger_items_total", outcome, items)
     };
-    let corten = |arguments: &[&str], gateway: &Gateway| {
+    let remote = |arguments: &[&str], gateway: &Gateway| {
         let server = format!("--server=http://{}", gateway.program.admin);
-        let output = Command::new(CORTEN).args(arguments).arg(server).output();
-        let output = output.unwrap();
-        let text = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8(text).unwrap())
+        let (status, text) = capture(corten().args(arguments).arg(server));
+        (status.success(), text)
     };
     send(&gateway, "good 1").await;
     gateway.until("/metrics", &delivered(1)).await;
@@ -255,16 +250,16 @@ async fn paused_destination_receives_nothing_until_resumed() {
     .await;
     assert_eq!(answer.0, 403);
     assert_eq!(gateway.admin("GET", &path).await.0, 405);
-    let (is_done, words) = corten(&["queue", "pause", "otelcol.exporter.otlp.out"], &gateway);
+    let (is_done, words) = remote(&["queue", "pause", "otelcol.exporter.otlp.out"], &gateway);
     assert!(!is_done && words.contains(DESTINATION), "{words}");
 
-    let paused = corten(&["queue", "pause", DESTINATION], &gateway);
+    let paused = remote(&["queue", "pause", DESTINATION], &gateway);
     assert_eq!(paused, (true, format!("paused: {DESTINATION}\n")));
     send(&gateway, "good 2").await;
     gateway
         .until("/metrics", &row("corten_queue_items", "", 1))
         .await;
-    let (is_well, words) = corten(&["status"], &gateway);
+    let (is_well, words) = remote(&["status"], &gateway);
     assert!(is_well && words.contains("corten queue resume"), "{words}");
     gateway.end().await;
 
@@ -277,10 +272,10 @@ async fn paused_destination_receives_nothing_until_resumed() {
         .await;
     assert_eq!(backend.arrived("good"), 1);
     let endpoint = format!("{DESTINATION}#eu");
-    let (is_done, words) = corten(&["queue", "resume", &endpoint], &gateway);
+    let (is_done, words) = remote(&["queue", "resume", &endpoint], &gateway);
     let instead = format!("resume {DESTINATION}\n");
     assert!(!is_done && words.ends_with(&instead), "{words}");
-    let resumed = corten(&["queue", "resume", DESTINATION], &gateway);
+    let resumed = remote(&["queue", "resume", DESTINATION], &gateway);
     assert_eq!(resumed, (true, format!("resumed: {DESTINATION}\n")));
     gateway.until("/metrics", &delivered(2)).await;
     gateway.end().await;

@@ -6,10 +6,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
-    process::Command,
 };
 
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
+use test_support::{capture, corten};
 
 /// Exporters that an example may refer to without defining them: the component ID and its body.
 const IMPLIED_EXPORTERS: [(&str, &str); 8] = [
@@ -126,16 +126,9 @@ fn resolve(manual: &BTreeMap<PathBuf, Page>, from: &Path, link: &str) -> Result<
 }
 
 fn validate(path: &Path) -> Result<(), String> {
-    let output = Command::new(env!("CARGO_BIN_EXE_corten"))
-        .args(["validate", "--stability.level=experimental"])
-        .arg(path)
-        .output()
-        .unwrap();
-    if output.status.success() {
-        Ok(())
-    } else {
-        Err(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
-    }
+    let arguments = ["validate", "--stability.level=experimental"];
+    let (status, text) = capture(corten().args(arguments).arg(path));
+    if status.success() { Ok(()) } else { Err(text) }
 }
 
 fn with_implied_exporters(config: &str) -> String {

@@ -10,8 +10,7 @@
 use std::time::Duration;
 
 use loadtest::faults::{self, Fault};
-
-const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
+use test_support::program;
 
 /// Items per second for each signal, low enough for a host that is running other tests.
 const RATE: f64 = 500.0;
@@ -28,7 +27,7 @@ async fn play(fault: Fault, count: u64, duration: Duration) {
 
 async fn play_at(rate: f64, fault: Fault, count: u64, duration: Duration) {
     let _serial = SERIAL.lock().await;
-    let mut options = fault.options(CORTEN.into());
+    let mut options = fault.options(program().into());
     let seed = std::env::var("CORTEN_FAULTS_SEED").ok();
     options.seed = seed.map_or(SEED, |seed| seed.parse().unwrap());
     (options.count, options.duration, options.rate) = (count, duration, rate);
@@ -90,7 +89,7 @@ async fn cluster_converges_without_loss_after_node_and_network_faults() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn demo_loses_nothing_with_kills_and_an_outage() {
     let _serial = SERIAL.lock().await;
-    let mut options = loadtest::demo::Options::new(CORTEN.into());
+    let mut options = loadtest::demo::Options::new(program().into());
     options.duration = Duration::from_secs(10);
     options.rate = 1000.0;
     let mut progress = Vec::new();

@@ -11,12 +11,8 @@ use std::{
 };
 
 use http::Method;
-use loadtest::{ports, testkit};
-
-const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
-
-/// A generous timeout for every operation.
-const PATIENCE: Duration = Duration::from_secs(60);
+use loadtest::ports;
+use test_support::{TIMEOUT, wait_until};
 
 /// The exporter inside the custom component.
 const EXPORTER: &str = "lib.to.backend/otelcol.exporter.otlphttp.default";
@@ -68,7 +64,7 @@ fn configuration(receiver: SocketAddr, backend: SocketAddr) -> String {
 /// A gateway with its files.
 struct Gateway {
     folder: tempfile::TempDir,
-    program: testkit::Gateway,
+    program: test_support::Gateway,
     receiver: SocketAddr,
     backend: SocketAddr,
 }
@@ -82,7 +78,7 @@ impl Gateway {
         std::fs::create_dir(folder.path().join("lib")).unwrap();
         std::fs::write(folder.path().join("lib/to.alloy"), LIBRARY).unwrap();
         let configuration = configuration(receiver, backend);
-        let program = testkit::Gateway::start(CORTEN, folder.path(), &configuration, &[]);
+        let program = test_support::Gateway::start(folder.path(), &configuration, &[]);
         Self {
             program: program.await.unwrap(),
             folder,
@@ -108,7 +104,8 @@ impl Gateway {
         ] }] }] });
         let json = [("content-type", "application/json")];
         let (address, body) = (self.receiver.to_string(), body.to_string());
-        let answer = testkit::ask(&address, Method::POST, "/v1/logs", &json, body).await;
+        let answer =
+            test_support::http_request(&address, Method::POST, "/v1/logs", &json, body).await;
         answer.unwrap().0
     }
 }
@@ -196,14 +193,8 @@ async fn admin_api_lists_modules_as_alloy_does() {
     // An invalid module update is reported, and its components keep running.
     let library = gateway.folder.path().join("lib/to.alloy");
     std::fs::write(&library, "declare \"to\" {").unwrap();
-    let mut healthy = gateway.get("/-/healthy").await;
-    for _ in 0..400 {
-        if healthy.0 == 500 {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(25)).await;
-        healthy = gateway.get("/-/healthy").await;
-    }
+    wait_until(async || gateway.get("/-/healthy").await.0 == 500).await;
+    let healthy = gateway.get("/-/healthy").await;
     assert_eq!(
         healthy,
         (500, "unhealthy components: import.file.lib\n".to_owned())
@@ -227,10 +218,10 @@ async fn queue_in_a_module_survives_a_kill() {
     gateway.program.process.restart().unwrap();
     gateway.program.ready().await.unwrap();
     let taken = backend(gateway.backend);
-    let body = taken.recv_timeout(PATIENCE).unwrap();
+    let body = taken.recv_timeout(TIMEOUT).unwrap();
     assert!(holds(&body, "before the kill"));
     assert_eq!(gateway.send("after the kill").await, 200);
-    let body = taken.recv_timeout(PATIENCE).unwrap();
+    let body = taken.recv_timeout(TIMEOUT).unwrap();
     assert!(holds(&body, "after the kill"));
     let log = gateway.program.log();
     assert!(!log.contains("not in the configuration"), "{log}");
@@ -247,7 +238,7 @@ async fn backlog_of_renamed_component_is_delivered() {
     assert_eq!(gateway.get("/-/reload").await.0, 200);
     assert_eq!(gateway.send("after the reload").await, 200);
     let taken = backend(gateway.backend);
-    let bodies = [(); 2].map(|()| taken.recv_timeout(PATIENCE).unwrap());
+    let bodies = [(); 2].map(|()| taken.recv_timeout(TIMEOUT).unwrap());
     for line in ["before the reload", "after the reload"] {
         assert!(bodies.iter().any(|body| holds(body, line)), "{line}");
     }
@@ -291,5 +282,5 @@ async fn late_commit_for_renamed_component_is_delivered() {
     };
     let (status, _open) = tokio::join!(gateway.send("under way"), rename);
     assert_eq!(status, 200);
-    assert!(holds(&taken.recv_timeout(PATIENCE).unwrap(), "under way"));
+    assert!(holds(&taken.recv_timeout(TIMEOUT).unwrap(), "under way"));
 }

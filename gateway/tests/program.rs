@@ -2,9 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
-#[path = "graph/repository.rs"]
-mod repository;
-
 use std::{
     io::{Read, Write},
     net::SocketAddr,
@@ -20,19 +17,14 @@ use std::{
 use flate2::read::GzDecoder;
 use http::Method;
 use loadtest::{
-    fetch, ports,
+    fetch,
     process::{self, Process, Ready},
-    testkit,
 };
 use rustix::process::{Pid, Signal, kill_process};
-
-const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
-
-/// A generous timeout for startup and shutdown.
-const PATIENCE: Duration = Duration::from_secs(60);
+use test_support::{TIMEOUT, free_address, git::Repository, program};
 
 fn corten(arguments: &[&str], input: &str) -> Output {
-    let mut child = Command::new(CORTEN)
+    let mut child = Command::new(program())
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -218,8 +210,8 @@ async fn a_configuration_from_standard_input_survives_a_reload() {
     let folder = tempfile::tempdir().unwrap();
     let notify = folder.path().join("notify");
     let systemd = tokio::net::UnixDatagram::bind(&notify).unwrap();
-    let admin = ports::free(1).unwrap()[0].to_string();
-    let mut child = tokio::process::Command::new(CORTEN)
+    let admin = free_address().to_string();
+    let mut child = tokio::process::Command::new(program())
         .args(["run", "-"])
         .arg(format!("--server.http.listen-addr={admin}"))
         .arg(format!("--storage.path={}", folder.path().display()))
@@ -239,10 +231,10 @@ async fn a_configuration_from_standard_input_survives_a_reload() {
     drop(input);
     // systemd is notified when startup has succeeded.
     let mut state = [0; 16];
-    let told = tokio::time::timeout(PATIENCE, systemd.recv(&mut state));
+    let told = tokio::time::timeout(TIMEOUT, systemd.recv(&mut state));
     let length = told.await.unwrap().unwrap();
     assert_eq!(&state[..length], b"READY=1");
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !fetch::get(&admin, "/-/ready")
         .await
         .is_ok_and(|(status, _)| status == 200)
@@ -285,7 +277,7 @@ async fn imports_module_over_ssh() {
     use std::os::unix::fs::PermissionsExt;
 
     let folder = tempfile::tempdir().unwrap();
-    let repository = repository::Repository::new(&folder.path().join("it's a repository"));
+    let repository = Repository::new(&folder.path().join("it's a repository"));
     let module = "declare \"pipe\" { otelcol.exporter.debug \"d\" { } }";
     let commit = repository.commit("main", &[("lib.alloy", module)]);
     repository.tag("v1", commit);
@@ -295,11 +287,11 @@ async fn imports_module_over_ssh() {
     let executable = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(programs.join("ssh"), executable).unwrap();
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
-    let admin = ports::free(1).unwrap()[0].to_string();
+    let admin = free_address().to_string();
     let storage = folder.path().join("data");
     let configuration = folder.path().join("config.alloy");
     let command = || {
-        let mut command = tokio::process::Command::new(CORTEN);
+        let mut command = tokio::process::Command::new(program());
         command
             .arg("run")
             .arg(&configuration)
@@ -339,7 +331,7 @@ async fn imports_module_over_ssh() {
         }",
     );
     let _gateway = command().stderr(Stdio::null()).spawn().unwrap();
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     let module = "/api/v0/web/modules/lib.pipe.x/components";
     while !fetch::get(&admin, module)
         .await
@@ -377,12 +369,12 @@ struct Gateway {
 
 impl Gateway {
     async fn start() -> Self {
-        Self::start_at(&ports::free(1).unwrap()[0].to_string()).await
+        Self::start_at(&free_address().to_string()).await
     }
 
     /// Starts a gateway on the files of an earlier one.
     async fn start_in(folder: tempfile::TempDir) -> Self {
-        Self::start_with(folder, &ports::free(1).unwrap()[0].to_string()).await
+        Self::start_with(folder, &free_address().to_string()).await
     }
 
     /// Starts a gateway whose admin server listens on this address, which must be reachable over
@@ -392,7 +384,7 @@ impl Gateway {
     }
 
     async fn start_with(folder: tempfile::TempDir, listen: &str) -> Self {
-        let grpc = ports::free(1).unwrap()[0];
+        let grpc = free_address();
         let port = listen.rsplit_once(':').unwrap().1.parse().unwrap();
         let admin = SocketAddr::from(([127, 0, 0, 1], port));
         let path = folder.path().join("config.alloy");
@@ -404,7 +396,7 @@ impl Gateway {
             format!("--storage.path={}", folder.path().join("data").display()),
         ];
         let command = process::Command {
-            program: CORTEN.into(),
+            program: program().into(),
             arguments: arguments.into_iter().map(Into::into).collect(),
             environment: Vec::new(),
             log: folder.path().join("log"),
@@ -414,7 +406,7 @@ impl Gateway {
             address: admin.to_string(),
             path: "/-/ready".to_owned(),
         };
-        process.wait_ready(&ready, PATIENCE).await.unwrap();
+        process.wait_ready(&ready, TIMEOUT).await.unwrap();
         Self {
             folder,
             admin,
@@ -429,7 +421,7 @@ impl Gateway {
 
     async fn get(&self, path: &str) -> (u16, String) {
         let admin = self.admin.to_string();
-        fetch::get_within(&admin, path, PATIENCE).await.unwrap()
+        fetch::get_within(&admin, path, TIMEOUT).await.unwrap()
     }
 
     fn log(&self) -> String {
@@ -442,7 +434,7 @@ impl Gateway {
     }
 
     async fn until_ready_is(&self, status: u16, text: &str) {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             let admin = self.admin.to_string();
             let found = fetch::get(&admin, "/-/ready").await;
@@ -456,7 +448,7 @@ impl Gateway {
 
     /// Waits until `/metrics` has this line.
     async fn metric(&self, line: &str) {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         while tokio::time::Instant::now() < deadline {
             if self
                 .get("/metrics")
@@ -543,7 +535,7 @@ async fn a_gateway_reloads_reports_and_drains() {
     gateway.signal(Signal::HUP);
     gateway.metric("corten_config_load_failures_total 2").await;
 
-    let ended = gateway.process.terminate(PATIENCE).await.unwrap();
+    let ended = gateway.process.terminate(TIMEOUT).await.unwrap();
     assert!(ended.success(), "{ended}");
 }
 
@@ -664,7 +656,7 @@ async fn second_signal_does_not_wait_for_requests_in_flight() {
                 Expect: 100-continue\r\nContent-Length: 100\r\n\r\n";
     client.write_all(head.as_bytes()).unwrap();
     // The interim response shows that the receiver has started to read the body.
-    client.set_read_timeout(Some(PATIENCE)).unwrap();
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut interim = [0; 12];
     client.read_exact(&mut interim).unwrap();
     assert_eq!(&interim, b"HTTP/1.1 100");
@@ -674,7 +666,7 @@ async fn second_signal_does_not_wait_for_requests_in_flight() {
         gateway.process.exited().unwrap().is_none(),
         "the first signal must wait for the request"
     );
-    let ended = gateway.process.terminate(PATIENCE).await.unwrap();
+    let ended = gateway.process.terminate(TIMEOUT).await.unwrap();
     assert_eq!(ended.code(), Some(1));
     assert!(
         gateway
@@ -721,7 +713,7 @@ async fn pprof_endpoints_are_go_compatible() {
 async fn heap_profiling_is_enabled_by_environment_variable() {
     let folder = tempfile::tempdir().unwrap();
     let rate = [("PPROF_ALLOC_SAMPLE_RATE", "4096")];
-    let gateway = testkit::Gateway::start_in(CORTEN, folder.path(), "", &[], &rate);
+    let gateway = test_support::Gateway::start_in(folder.path(), "", &[], &rate);
     let gateway = gateway.await.unwrap();
     let mut stream = std::net::TcpStream::connect(&gateway.admin).unwrap();
     let request = "GET /debug/pprof/heap HTTP/1.0\r\nHost: localhost\r\n\r\n";
@@ -742,7 +734,7 @@ async fn heap_profiling_is_enabled_by_environment_variable() {
 
 #[tokio::test]
 async fn down_targets_are_reported_but_not_unhealthy() {
-    let (folder, away) = (tempfile::tempdir().unwrap(), ports::free(1).unwrap()[0]);
+    let (folder, away) = (tempfile::tempdir().unwrap(), free_address());
     let configuration = format!(
         "prometheus.exporter.self \"s\" {{ }}
         prometheus.scrape \"s\" {{
@@ -752,7 +744,7 @@ async fn down_targets_are_reported_but_not_unhealthy() {
             scrape_timeout  = \"1s\"
         }}"
     );
-    let gateway = testkit::Gateway::start(CORTEN, folder.path(), &configuration, &[]);
+    let gateway = test_support::Gateway::start(folder.path(), &configuration, &[]);
     let gateway = gateway.await.unwrap();
     let named = format!("1 of 2 targets is down: http://{away}/metrics");
     gateway.until("/api/v0/status", &named).await.unwrap();
@@ -766,7 +758,7 @@ async fn down_targets_are_reported_but_not_unhealthy() {
 #[tokio::test]
 async fn shutdown_does_not_wait_for_a_reload_fetch() {
     let folder = tempfile::tempdir().unwrap();
-    let gateway = testkit::Gateway::start(CORTEN, folder.path(), "", &[])
+    let gateway = test_support::Gateway::start(folder.path(), "", &[])
         .await
         .unwrap();
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -776,8 +768,9 @@ async fn shutdown_does_not_wait_for_a_reload_fetch() {
     );
     std::fs::write(folder.path().join("config.alloy"), configuration).unwrap();
     let admin = gateway.admin.clone();
-    let reload =
-        tokio::spawn(async move { testkit::ask(&admin, Method::POST, "/-/reload", &[], "").await });
+    let reload = tokio::spawn(async move {
+        test_support::http_request(&admin, Method::POST, "/-/reload", &[], "").await
+    });
     let _asked = silent.accept().await.unwrap();
     gateway.end().await.unwrap();
     assert_eq!(reload.await.unwrap().unwrap().0, 503);
@@ -785,7 +778,7 @@ async fn shutdown_does_not_wait_for_a_reload_fetch() {
 
 #[tokio::test]
 async fn url_tokens_are_absent_from_metrics_status_and_logs() {
-    let (folder, away) = (tempfile::tempdir().unwrap(), ports::free(1).unwrap()[0]);
+    let (folder, away) = (tempfile::tempdir().unwrap(), free_address());
     let configuration = format!(
         "prometheus.scrape \"s\" {{
             targets         = [{{ __address__ = \"{away}\" }}]
@@ -799,7 +792,7 @@ async fn url_tokens_are_absent_from_metrics_status_and_logs() {
             endpoint {{ url = \"http://{away}/p?token=CANARY2\" }}
         }}"
     );
-    let gateway = testkit::Gateway::start(CORTEN, folder.path(), &configuration, &[])
+    let gateway = test_support::Gateway::start(folder.path(), &configuration, &[])
         .await
         .unwrap();
     gateway
@@ -852,7 +845,7 @@ async fn a_reload_of_a_receiver_refuses_no_connection() {
         assert_eq!(reloaded, (200, "config reloaded\n".to_owned()));
         // The client keeps connecting before, during and after each reload.
         let before = connected.load(Ordering::Relaxed);
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         while connected.load(Ordering::Relaxed) < before + 20 {
             assert!(
                 tokio::time::Instant::now() < deadline,
@@ -881,7 +874,7 @@ async fn cross_site_request_cannot_reload() {
     assert_eq!(gateway.get("/-/reload").await.0, 200);
 
     // Off loopback, a reload requires POST.
-    let port = ports::free(1).unwrap()[0].port();
+    let port = free_address().port();
     let gateway = Gateway::start_at(&format!(":{port}")).await;
     let admin = gateway.admin.to_string();
     let answer = ask(&admin, &["GET /-/reload HTTP/1.1", "Host: gateway"]);
@@ -921,7 +914,7 @@ async fn not_ready_until_receiver_port_is_free() {
     assert!(reason.contains(missing), "{reason}");
 
     // The same at startup.
-    gateway.process.terminate(PATIENCE).await.unwrap();
+    gateway.process.terminate(TIMEOUT).await.unwrap();
     gateway.process.restart().unwrap();
     gateway.until_ready_is(503, missing).await;
     // The log line follows shortly after the admin server reports it.
@@ -930,7 +923,7 @@ async fn not_ready_until_receiver_port_is_free() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, is_said).await.unwrap();
+    tokio::time::timeout(TIMEOUT, is_said).await.unwrap();
     drop(taken);
     gateway.until_ready_is(200, "Corten is ready.").await;
 }
@@ -973,7 +966,7 @@ async fn invalid_initial_configuration_exits() {
     let path = folder.path().join("config.alloy");
     std::fs::write(&path, "otelcol.exporter.otlp \"x\" { }").unwrap();
     let storage = format!("--storage.path={}", folder.path().join("data").display());
-    let admin = format!("--server.http.listen-addr={}", ports::free(1).unwrap()[0]);
+    let admin = format!("--server.http.listen-addr={}", free_address());
     let ended = corten(&["run", path.to_str().unwrap(), &storage, &admin], "");
     assert_eq!(ended.status.code(), Some(1));
     let said = text(&ended.stderr);
@@ -1016,7 +1009,7 @@ async fn backlog_of_removed_component_is_logged() {
 #[tokio::test]
 async fn status_and_tap_show_the_running_gateway() {
     let folder = tempfile::tempdir().unwrap();
-    let port = ports::free(1).unwrap()[0];
+    let port = free_address();
     let configuration = format!(
         "livedebugging {{
             enabled = true
@@ -1035,12 +1028,12 @@ async fn status_and_tap_show_the_running_gateway() {
         port.port()
     );
     let flags = ["--server.http.ui-path-prefix=/ui"];
-    let gateway = testkit::Gateway::start(CORTEN, folder.path(), &configuration, &flags);
+    let gateway = test_support::Gateway::start(folder.path(), &configuration, &flags);
     let gateway = gateway.await.unwrap();
     // Without a scheme, the server URL defaults to HTTP.
     let server = format!("--server={}/ui", gateway.admin);
     let tap = |flags: &[&str]| {
-        let mut tap = Command::new(CORTEN);
+        let mut tap = Command::new(program());
         tap.args(["tap", "loki.echo.out", &server]).args(flags);
         tap.stdout(Stdio::piped()).spawn().unwrap()
     };
@@ -1049,10 +1042,10 @@ async fn status_and_tap_show_the_running_gateway() {
     drop(taps[2].stdout.take());
     let body = r#"{"streams":[{"stream":{"job":"shop"},"values":[["1790000000000000000","sold \u001b[2J"]]}]}"#;
     let receiver = port.to_string();
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while taps.iter_mut().any(|tap| tap.try_wait().unwrap().is_none()) {
         assert!(tokio::time::Instant::now() < deadline, "{}", gateway.log());
-        let sent = testkit::ask(
+        let sent = test_support::http_request(
             &receiver,
             Method::POST,
             "/loki/api/v1/push",

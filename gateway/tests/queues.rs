@@ -2,24 +2,24 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers")]
 
-use std::{net::SocketAddr, path::Path, process::Command};
+use std::{net::SocketAddr, path::Path};
 
 use http::Method;
 use loadtest::{
     Check,
     backend::{Backend, Options},
     client::Protocol,
-    ports, testkit,
+    ports,
 };
 use serde_json::{Value, json};
+use test_support::{capture, corten};
 
-const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 const DOWN: &str = "otelcol.exporter.otlphttp.down";
 const UP: &str = "otelcol.exporter.otlphttp.up";
 
 /// A gateway that sends logs to a destination that is down, and traces to one that is up.
 struct Rig {
-    gateway: testkit::Gateway,
+    gateway: test_support::Gateway,
     receiver: String,
     backend: Backend,
 }
@@ -54,7 +54,7 @@ impl Rig {
             }}
             {more}"#
         );
-        let gateway = testkit::Gateway::start(CORTEN, folder, &configuration, flags)
+        let gateway = test_support::Gateway::start(folder, &configuration, flags)
             .await
             .unwrap();
         let receiver = receiver.to_string();
@@ -70,7 +70,7 @@ impl Rig {
             ("content-type", "application/json"),
             ("x-scope-orgid", tenant),
         ];
-        let response = testkit::ask(
+        let response = test_support::http_request(
             &self.receiver,
             Method::POST,
             path,
@@ -95,14 +95,8 @@ impl Rig {
     /// Runs `corten queue`, and returns whether it succeeded and its output.
     fn queue(&self, arguments: &[&str]) -> (bool, String) {
         let server = format!("--server={}", self.gateway.admin);
-        let output = Command::new(CORTEN)
-            .arg("queue")
-            .args(arguments)
-            .arg(server)
-            .output()
-            .unwrap();
-        let text = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8(text).unwrap())
+        let (status, text) = capture(corten().arg("queue").args(arguments).arg(server));
+        (status.success(), text)
     }
 
     /// The items queued for a tenant at the destination that is down.
@@ -127,7 +121,7 @@ async fn backlog_causes_backpressure_only_for_its_tenant_and_destination() {
         (rig.send_log("quiet", "line").await, rig.send_span().await),
         (200, 200)
     );
-    testkit::eventually(async || rig.backend.counts().items == 1).await;
+    test_support::eventually(async || rig.backend.counts().items == 1).await;
     assert_eq!(rig.pending("noisy"), accepted);
 }
 
@@ -165,7 +159,7 @@ async fn queue_commands_need_confirmation_and_affect_only_the_selection() {
             "{arguments:?}"
         );
     }
-    testkit::eventually(async || rig.backend.counts().items == 4).await;
+    test_support::eventually(async || rig.backend.counts().items == 4).await;
     let (_, metrics) = rig.gateway.get("/metrics").await.unwrap();
     for row in [
         r#"tenant="a",outcome="dropped",reason="skipped"} 1"#,

@@ -6,17 +6,17 @@ use std::{
     fs,
     io::Write,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Stdio,
 };
+
+use test_support::{capture, corten};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// Runs the tests in a file or directory, and returns the exit code and all output.
 fn test(path: &Path, flags: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_corten"));
-    let output = command.arg("test").args(flags).arg(path).output().unwrap();
-    let said = [output.stdout, output.stderr].map(|said| String::from_utf8(said).unwrap());
-    (output.status.code(), said.concat())
+    let (status, text) = capture(corten().arg("test").args(flags).arg(path));
+    (status.code(), text)
 }
 
 /// Runs tests given as text, in a directory with the example configurations.
@@ -42,7 +42,7 @@ fn example_tests_pass() {
     let (code, said) = test(&Path::new(ROOT).join("examples"), &[]);
     assert_eq!(code, Some(0), "{said}");
     for file in examples("test") {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_corten"));
+        let mut command = corten();
         let formatted = command.args(["fmt", "--test"]).arg(&file).status();
         assert!(formatted.unwrap().success(), "{file:?} is not formatted");
     }
@@ -387,7 +387,7 @@ fn rehearse(before: &str, after: &str) -> serde_json::Value {
         "input": [r#"{job="a"} one"#, r#"{job="a"} two"#],
         "tenant": "",
     });
-    let mut command = Command::new(env!("CARGO_BIN_EXE_corten"));
+    let mut command = corten();
     command.arg("rehearse").env_clear();
     command.env("MIMALLOC_ARENA_EAGER_COMMIT", "0");
     command.stdin(Stdio::piped()).stdout(Stdio::piped());

@@ -17,17 +17,16 @@ use loadtest::{
     Check,
     backend::{Backend, Options},
     client::Protocol,
-    ports, testkit,
+    ports,
 };
 use serde_json::{Value, json};
-
-const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
+use test_support::{capture, corten, program};
 
 /// The only queue in these tests. Its backend is down.
 const QUEUE: &str = "otelcol.exporter.otlphttp.away/logs/";
 
 struct Gateway {
-    program: testkit::Gateway,
+    program: test_support::Gateway,
     http: String,
     /// The backend's address, on which nothing listens yet.
     away: SocketAddr,
@@ -53,7 +52,7 @@ impl Gateway {
         );
         // The flag's old name.
         let flags = [&["--storage.repeat-window=10m"], flags].concat();
-        let program = testkit::Gateway::start(CORTEN, folder, &configuration, &flags);
+        let program = test_support::Gateway::start(folder, &configuration, &flags);
         Self {
             program: program.await.unwrap(),
             http,
@@ -67,7 +66,7 @@ impl Gateway {
         let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [record] }] }] });
         let json = [("content-type", "application/json")];
         let (method, body) = (Method::POST, body.to_string());
-        let answer = testkit::ask(&self.http, method, "/v1/logs", &json, body).await;
+        let answer = test_support::http_request(&self.http, method, "/v1/logs", &json, body).await;
         assert_eq!(answer.unwrap().0, 200);
     }
 
@@ -81,14 +80,9 @@ impl Gateway {
 }
 
 fn wal(command: &str, data: &Path, more: &[&str]) -> (Option<i32>, String) {
-    let output = Command::new(CORTEN)
-        .args(["wal", command])
-        .arg(format!("--storage.path={}", data.display()))
-        .args(more)
-        .output()
-        .unwrap();
-    let text = [output.stdout, output.stderr].concat();
-    (output.status.code(), String::from_utf8(text).unwrap())
+    let storage = format!("--storage.path={}", data.display());
+    let (status, text) = capture(corten().args(["wal", command, &storage]).args(more));
+    (status.code(), text)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,7 +101,11 @@ async fn progress_is_shown_only_on_a_terminal() {
         // script(1) gives it a terminal.
         let output = Command::new("script")
             .args(["-qec", &format!("\"$CORTEN\" wal {command}"), "/dev/null"])
-            .envs([("CORTEN", CORTEN), ("TERM", "xterm"), ("SHELL", "/bin/sh")])
+            .envs([
+                ("CORTEN", program()),
+                ("TERM", "xterm"),
+                ("SHELL", "/bin/sh"),
+            ])
             .current_dir(folder.path())
             .output()
             .unwrap();

@@ -46,7 +46,6 @@ mod skim;
 pub mod sut;
 pub mod system;
 pub mod test_bed;
-pub mod testkit;
 pub mod throughput;
 mod tier;
 pub mod traffic;

@@ -1,46 +1,13 @@
 //! Exporting Corten's own spans to the OTLP endpoint in the environment, with remote sampling.
 
-use std::process::Stdio;
-
 use axum::{Json, Router, routing};
 use protos::otlp::{ExportTraceServiceRequest, Message};
-use tokio::process::{Child, Command};
+use test_support::{Gateway, free_address};
 
 use crate::{
-    gateway::PATIENCE,
     live::{pipeline, send_log},
     own::{backend, until},
 };
-
-/// Starts a gateway process that is killed when the handle is dropped.
-async fn start(text: &str, folder: &std::path::Path, environment: &[(&str, &str)]) -> Child {
-    let admin = loadtest::ports::free(1).unwrap()[0].to_string();
-    let path = folder.join("config.alloy");
-    std::fs::write(&path, text).unwrap();
-    let child = Command::new(env!("CARGO_BIN_EXE_corten"))
-        .arg("run")
-        .arg(&path)
-        .arg(format!("--server.http.listen-addr={admin}"))
-        .arg(format!("--storage.path={}", folder.join("data").display()))
-        .envs(environment.iter().copied())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .unwrap();
-    let deadline = tokio::time::Instant::now() + PATIENCE;
-    while !loadtest::fetch::get(&admin, "/-/ready")
-        .await
-        .is_ok_and(|(status, _)| status == 200)
-        && tokio::time::Instant::now() < deadline
-        && environment
-            .iter()
-            .all(|(name, _)| !name.ends_with("PROTOCOL"))
-    {
-        tokio::time::sleep(std::time::Duration::from_millis(25)).await;
-    }
-    child
-}
 
 #[tokio::test]
 async fn spans_go_to_otlp_endpoint_from_environment() {
@@ -56,7 +23,7 @@ async fn spans_go_to_otlp_endpoint_from_environment() {
     let sampling = listener.local_addr().unwrap();
     tokio::spawn(async move { axum::serve(listener, strategies).await });
 
-    let receiver = loadtest::ports::free(1).unwrap()[0];
+    let receiver = free_address();
     let tracing = format!(
         "tracing {{
             sampling_fraction = 0
@@ -73,7 +40,9 @@ async fn spans_go_to_otlp_endpoint_from_environment() {
         ("OTEL_SERVICE_NAME", "corten-test"),
     ];
     let text = pipeline(&tracing, receiver);
-    let _gateway = start(&text, folder.path(), &environment).await;
+    let _gateway = Gateway::start_in(folder.path(), &text, &[], &environment)
+        .await
+        .unwrap();
     // The strategy may not have been fetched before the first request.
     let sends = async {
         loop {
@@ -104,11 +73,13 @@ async fn unsupported_otlp_protocol_is_rejected() {
         ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1"),
         ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"),
     ];
-    let gateway = start("tracing { }", folder.path(), &environment).await;
-    let ended = tokio::time::timeout(PATIENCE, gateway.wait_with_output()).await;
-    let ended = ended.unwrap().unwrap();
-    let said = String::from_utf8_lossy(&ended.stderr);
-    assert!(!ended.status.success());
+    let started = Gateway::start_in(folder.path(), "tracing { }", &[], &environment).await;
+    let error = started
+        .err()
+        .expect("the gateway must not start")
+        .to_string();
+    assert!(error.contains("exited with exit status: 1"), "{error}");
+    let said = std::fs::read_to_string(folder.path().join("log")).unwrap();
     assert!(
         said.contains("OTEL_EXPORTER_OTLP_PROTOCOL=grpc is not supported"),
         "{said}"

@@ -5,8 +5,9 @@ use std::{fs, sync::Arc};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use corten::net::tls::{ClientTls, Pem, Settings};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use test_support::TIMEOUT;
 
-use crate::gateway::{Gateway, PATIENCE};
+use crate::gateway::Gateway;
 
 fn authorization(user: &str) -> String {
     format!("Authorization: Basic {}", BASE64_STANDARD.encode(user))
@@ -68,7 +69,7 @@ async fn removing_the_block_disables_authentication() {
             .await;
     assert_eq!(gateway.get("/metrics", &[]).await.0, 401);
     gateway.load("").await.unwrap();
-    tokio::time::timeout(PATIENCE, async {
+    tokio::time::timeout(TIMEOUT, async {
         while gateway.get("/metrics", &[]).await.0 == 401 {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
@@ -173,7 +174,7 @@ async fn renewed_certificate_is_served_without_reload() {
     assert!(is_answered(&gateway, &first.client(None)).await);
     write(&second);
     let renewed = second.client(None);
-    tokio::time::timeout(PATIENCE, async {
+    tokio::time::timeout(TIMEOUT, async {
         while !is_answered(&gateway, &renewed).await {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }

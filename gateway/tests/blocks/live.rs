@@ -2,13 +2,14 @@
 
 use std::net::SocketAddr;
 
+use test_support::{TIMEOUT, free_address};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     time::timeout,
 };
 
-use crate::gateway::{Gateway, PATIENCE};
+use crate::gateway::Gateway;
 
 /// A client of one component's live stream.
 struct LiveClient {
@@ -38,7 +39,7 @@ impl LiveClient {
     async fn until(&mut self, text: &str) -> bool {
         let mut buffer = [0; 4096];
         while !self.seen.contains(text) {
-            let read = timeout(PATIENCE, self.stream.read(&mut buffer)).await;
+            let read = timeout(TIMEOUT, self.stream.read(&mut buffer)).await;
             let length = read.unwrap().unwrap();
             if length == 0 {
                 return true;
@@ -94,7 +95,7 @@ pub(crate) fn pipeline(block: &str, receiver: SocketAddr) -> String {
 
 #[tokio::test]
 async fn data_is_streamed_only_while_enabled() {
-    let receiver = loadtest::ports::free(1).unwrap()[0];
+    let receiver = free_address();
     let debug = |component: &str| format!("/api/v0/web/debug/{component}");
     let gateway = Gateway::start(&pipeline("", receiver)).await;
     let (status, answer) = gateway.get(&debug("otelcol.receiver.otlp.r"), &[]).await;

@@ -9,12 +9,10 @@ use protos::otlp::{
     logs::v1::LogRecord,
     trace::v1::Span,
 };
+use test_support::{TIMEOUT, free_address};
 use tokio::sync::mpsc;
 
-use crate::{
-    gateway::{Gateway, PATIENCE},
-    live::send_log,
-};
+use crate::{gateway::Gateway, live::send_log};
 
 type Bodies = mpsc::UnboundedSender<Bytes>;
 
@@ -72,7 +70,7 @@ pub(crate) async fn until<T>(
             }
         }
     };
-    tokio::time::timeout(PATIENCE, found).await.unwrap()
+    tokio::time::timeout(TIMEOUT, found).await.unwrap()
 }
 
 #[tokio::test]
@@ -147,7 +145,7 @@ async fn own_logs_are_forwarded_with_labels() {
 #[tokio::test]
 async fn own_spans_are_forwarded_without_creating_more() {
     let (backend, mut bodies) = backend().await;
-    let receiver = loadtest::ports::free(1).unwrap()[0];
+    let receiver = free_address();
     let text = format!(
         "tracing {{
             sampling_fraction = 1

@@ -15,12 +15,10 @@ use other::remotecfg::messages::{
     UnregisterCollectorRequest,
 };
 use prost::Message;
+use test_support::{TIMEOUT, free_address};
 use tokio::{net::TcpListener, task::JoinHandle, time::Duration};
 
-use crate::{
-    gateway::{Gateway, PATIENCE},
-    live::send_log,
-};
+use crate::{gateway::Gateway, live::send_log};
 
 /// How the server responds to a request for the configuration.
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -85,7 +83,7 @@ impl Server {
 
     /// Waits until the gateway reports this status, and returns the error message.
     async fn told(&self, status: Status) -> String {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             let found = self.said.lock().unwrap().asked.iter().find_map(|request| {
                 let told = request.remote_config_status.as_ref()?;
@@ -197,7 +195,7 @@ async fn remote_components(gateway: &Gateway) -> String {
 
 /// Waits until the admin server's response contains `words`.
 async fn shows(gateway: &Gateway, path: &str, words: &str) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         let (_, text) = gateway.get(path, &[]).await;
         if text.contains(words) {
@@ -214,7 +212,7 @@ const BLOCK: &str = "/api/v0/web/components/remotecfg";
 
 #[tokio::test]
 async fn remote_configuration_runs_alongside_local_one() {
-    let receiver = loadtest::ports::free(1).unwrap()[0];
+    let receiver = free_address();
     let good = remote(receiver);
     let server = Server::start(&good).await;
     let gateway = Gateway::start(&block(&server.url, "first", "secret")).await;
@@ -296,7 +294,7 @@ async fn remote_configuration_runs_alongside_local_one() {
 
     // Removing the block stops the remote components.
     gateway.load("").await.unwrap();
-    tokio::time::timeout(PATIENCE, async {
+    tokio::time::timeout(TIMEOUT, async {
         while remote_components(&gateway).await.contains("otelcol") {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -317,7 +315,7 @@ async fn unregisters_on_block_removal_and_shutdown() {
     let left = |times: usize| {
         let said = server.said.clone();
         async move {
-            let deadline = tokio::time::Instant::now() + PATIENCE;
+            let deadline = tokio::time::Instant::now() + TIMEOUT;
             while said.lock().unwrap().left.len() < times {
                 assert!(
                     tokio::time::Instant::now() < deadline,
@@ -338,7 +336,7 @@ async fn unregisters_on_block_removal_and_shutdown() {
 
 #[tokio::test]
 async fn cached_configuration_runs_while_server_is_down() {
-    let receiver = loadtest::ports::free(1).unwrap()[0];
+    let receiver = free_address();
     let server = Server::start(&remote(receiver)).await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
@@ -356,7 +354,7 @@ async fn cached_configuration_runs_while_server_is_down() {
 
 #[tokio::test]
 async fn hanging_or_invalid_server_keeps_configuration_running() {
-    let receiver = loadtest::ports::free(1).unwrap()[0];
+    let receiver = free_address();
     let server = Server::start(&remote(receiver)).await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;

@@ -3,12 +3,9 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use test_support::{TIMEOUT, kubernetes::Api, loki::Loki, until};
 
-use crate::{
-    api::Api,
-    nodes::{Cluster, Node, TIMEOUT, until, until_active},
-    stand_in::Loki,
-};
+use crate::nodes::{Cluster, Node, until_active};
 
 const PODS: usize = 20;
 const READ: &str = "corten_ledger_items_total{component=\"loki.source.kubernetes.in\"";

@@ -6,10 +6,11 @@ use loadtest::{
     client::{Answer, Client, Protocol, Target},
     ports,
 };
+use test_support::until;
 use tokio::{task::JoinSet, time::sleep};
 
 use crate::{
-    nodes::{Cluster, Node, until},
+    nodes::{Cluster, Node},
     traces::{self, PAUSE},
 };
 

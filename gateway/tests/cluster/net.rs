@@ -10,9 +10,8 @@ use std::{
     },
 };
 
+use test_support::until;
 use tokio::{net::UdpSocket, task::JoinSet};
-
-use crate::nodes::until;
 
 /// Larger than any gossip datagram.
 const DATAGRAM_BYTES_MAX: usize = 64 << 10;

@@ -1,19 +1,15 @@
 //! Starts and inspects the nodes of a test cluster.
 
-use std::{ffi::OsString, net::SocketAddr, path::Path, time::Duration};
+use std::{ffi::OsString, net::SocketAddr, path::Path};
 
 use loadtest::{
     fetch, ports,
     process::{Command, Process, Ready},
 };
 use serde_json::Value;
+use test_support::{TIMEOUT, corten, program, until};
 
 use crate::net::Net;
-
-/// A generous timeout for any step.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-
-const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 
 /// The addresses, key and configuration of a test cluster.
 pub(crate) struct Cluster {
@@ -36,10 +32,7 @@ impl Cluster {
     /// Reserves addresses for `count` nodes with this configuration.
     pub(crate) fn new(count: usize, configuration: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let key = std::process::Command::new(CORTEN)
-            .args(["cluster", "key"])
-            .output()
-            .unwrap();
+        let key = corten().args(["cluster", "key"]).output().unwrap();
         assert!(key.status.success());
         std::fs::write(directory.path().join("key"), key.stdout).unwrap();
         std::fs::write(directory.path().join("config.alloy"), configuration).unwrap();
@@ -95,7 +88,7 @@ impl Cluster {
         environment.push(("NODE".to_owned(), name.into()));
         let log = directory.join(format!("log-{index}"));
         let process = Process::start(Command {
-            program: CORTEN.into(),
+            program: program().into(),
             arguments: arguments.into_iter().map(Into::into).collect(),
             environment,
             log: log.clone(),
@@ -155,14 +148,6 @@ impl Node {
 
 fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
-}
-
-/// Waits until a condition holds.
-pub(crate) async fn until(what: &str, condition: impl AsyncFnMut() -> bool) {
-    assert!(
-        loadtest::testkit::holds(condition).await,
-        "timed out waiting until {what}"
-    );
 }
 
 /// Waits until the ring of every node has all of these nodes.

@@ -10,9 +10,10 @@ use loadtest::{
     load::{Gauge, Load},
     ports,
 };
+use test_support::until;
 use tokio::{sync::watch, task::JoinSet};
 
-use crate::nodes::{Cluster, Node, until, until_active};
+use crate::nodes::{Cluster, Node, until_active};
 
 const CONFIGURATION: &str = r#"
 otelcol.receiver.otlp "in" {

@@ -13,12 +13,13 @@ use axum::{
     http::{Method, StatusCode},
     routing::post,
 };
-use loadtest::{ports, testkit};
+use loadtest::ports;
 use protos::prometheus::{self, LabelSet, SeriesWriter};
 use serde_json::{Value, json};
+use test_support::until;
 use tokio::net::TcpListener;
 
-use crate::nodes::{Cluster, Node, until, until_active};
+use crate::nodes::{Cluster, Node, until_active};
 
 const CONFIGURATION: &str = r#"
 prometheus.receive_http "in" {
@@ -154,7 +155,8 @@ async fn send(ports: &[SocketAddr], milliseconds: i64) -> [u16; 2] {
     let entries = json!({ "streams": streams }).to_string().into_bytes();
     let post = async |address: SocketAddr, path: &str, kind: &str, body: Vec<u8>| {
         let (address, headers) = (address.to_string(), [("content-type", kind)]);
-        let response = testkit::ask(&address, Method::POST, path, &headers, body).await;
+        let response =
+            test_support::http_request(&address, Method::POST, path, &headers, body).await;
         response.unwrap().0
     };
     [

@@ -1,9 +1,10 @@
 //! Scrape targets when nodes join and leave.
 
 use ring::{Ring, RingKey};
+use test_support::{TIMEOUT, until};
 
 use crate::{
-    nodes::{Cluster, Node, TIMEOUT, until, until_active},
+    nodes::{Cluster, Node, until_active},
     targets::Targets,
 };
 

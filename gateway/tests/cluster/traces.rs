@@ -18,10 +18,11 @@ use protos::otlp::{
     ExportTraceServiceRequest, Message,
     trace::v1::{ResourceSpans, ScopeSpans, Span, Status},
 };
+use test_support::{TIMEOUT, until};
 use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::nodes::{Cluster, Node, TIMEOUT, until, until_active};
+use crate::nodes::{Cluster, Node, until_active};
 
 pub(crate) const CONFIGURATION: &str = r#"
 otelcol.receiver.otlp "in" {

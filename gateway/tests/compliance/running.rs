@@ -6,7 +6,7 @@ use std::{
 };
 
 use corten::graph::{HealthState, Label};
-use loadtest::testkit::holds;
+use test_support::wait_until;
 use tokio::runtime::Handle;
 
 use crate::{
@@ -48,7 +48,9 @@ fn each_component_reports_health_and_own_metrics() {
             }
             let health = async || node.engine.detail(&example.id).await.unwrap().view.health;
             let is_known = async || health().await.state != HealthState::Unknown;
-            require(holds(is_known).await, || "its health is unknown".into())?;
+            require(wait_until(is_known).await, || {
+                "its health is unknown".into()
+            })?;
             let health = health().await;
             let is_sound =
                 health.state != HealthState::Exited && !health.message.contains("panicked");
@@ -152,7 +154,7 @@ async fn reload(node: &Node, example: &Example) -> Result<(), String> {
         node.load(next).await?;
     }
     let is_kept = |(before, now): (&(_, usize), (_, usize))| now.1 < before.1 + RELOADS;
-    let stays = holds(async || before.iter().zip(held()).all(is_kept)).await;
+    let stays = wait_until(async || before.iter().zip(held()).all(is_kept)).await;
     require(stays, || {
         format!(
             "after {RELOADS} reloads it holds {:?}, up from {before:?}",
@@ -173,7 +175,7 @@ async fn reload(node: &Node, example: &Example) -> Result<(), String> {
         !node.metrics().contains(&own)
             || !node.engine.leaving().await.is_empty() && has_queued(node)
     };
-    require(holds(is_gone).await, || {
+    require(wait_until(is_gone).await, || {
         "its metrics remain after it was removed".into()
     })
 }

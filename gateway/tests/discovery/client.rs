@@ -1,7 +1,7 @@
 //! The HTTP client's credentials, redirects and proxies.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use loadtest::testkit::eventually;
+use test_support::eventually;
 
 use crate::graph::{Asked, Graph, Server, json, redirect, status, until_given};
 

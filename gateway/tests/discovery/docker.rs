@@ -6,7 +6,7 @@ use std::{
 };
 
 use axum::{Router, body::Body, http::Response};
-use loadtest::testkit::eventually;
+use test_support::eventually;
 use tokio::task::JoinSet;
 
 use crate::graph::{Graph, Server, given, json, status, until_given};

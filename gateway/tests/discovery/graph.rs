@@ -19,8 +19,8 @@ use corten::{
     services::Services,
     telemetry::Logs,
 };
-use loadtest::testkit::eventually;
 use syntax::SourceFile;
+use test_support::eventually;
 use tokio::task::JoinSet;
 
 const TABLE: &[Definition] = &[

@@ -1,13 +1,13 @@
 //! Targets from a Kubernetes API server that restarts and fails.
 
 use axum::{body::Body, http::Response};
-use loadtest::testkit::eventually;
 use serde_json::{Value, json};
-
-use crate::{
-    api::{Api, gone},
-    graph::{Graph, given, status, until_given},
+use test_support::{
+    eventually,
+    kubernetes::{Api, gone},
 };
+
+use crate::graph::{Graph, given, status, until_given};
 
 const PODS: &str = "/api/v1/namespaces/shop/pods";
 

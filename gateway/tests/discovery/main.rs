@@ -3,8 +3,6 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
-#[allow(dead_code, reason = "the log tests use the rest")]
-mod api;
 mod client;
 mod docker;
 mod graph;

@@ -1,7 +1,7 @@
 //! Discovery from Consul, Nomad and other sources, against mock servers.
 
-use loadtest::testkit::eventually;
 use serde_json::json as value;
+use test_support::eventually;
 
 use crate::graph::{Asked, Graph, Server, Target, given, json, status, until_given};
 

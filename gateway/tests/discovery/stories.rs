@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use axum::{body::Body, http::Response};
-use loadtest::testkit::eventually;
+use test_support::eventually;
 
 use crate::graph::{Graph, Server, given, json, status, until_given};
 

@@ -10,6 +10,7 @@ use corten::{
 use http::Version;
 use otelcol::exporter::otlp;
 use protos::{Signal, response::PartialSuccess, status};
+use test_support::free_address;
 use tonic::{Code, Status};
 
 use super::{
@@ -232,7 +233,7 @@ async fn connection_failure_and_timeout_are_retried() {
 
 #[tokio::test]
 async fn wait_for_ready_waits_for_backend_to_start() {
-    let address = loadtest::ports::free(1).unwrap()[0];
+    let address = free_address();
     let client = format!("client {{ endpoint = \"http://{address}\"\n wait_for_ready = true }}");
     let exporter = arguments(&client).unwrap();
     let attempt =

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use corten::graph::{HealthState, Stability, standard_library};
-use loadtest::testkit::eventually;
+use test_support::eventually;
 
 use crate::parts::*;
 

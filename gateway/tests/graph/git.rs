@@ -3,12 +3,11 @@
 use std::{fs, path::Path, sync::Arc};
 
 use corten::graph::{Engine, HealthState, Stability};
-use loadtest::testkit::eventually;
+use test_support::{eventually, git::Repository};
 
 use crate::{
     parts::*,
     remote::{becomes, module},
-    repository::Repository,
     server::{serve, serve_git},
 };
 

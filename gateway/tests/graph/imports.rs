@@ -6,7 +6,7 @@ use corten::{
     batch::Consumer,
     graph::{Engine, HealthState},
 };
-use loadtest::testkit::eventually;
+use test_support::eventually;
 
 use crate::parts::*;
 

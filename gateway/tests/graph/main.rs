@@ -7,7 +7,6 @@ mod modules;
 mod parts;
 mod reload;
 mod remote;
-mod repository;
 mod scale;
 mod server;
 mod values;

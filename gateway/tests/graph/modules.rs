@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use corten::{batch::Consumer, graph::HealthState};
-use loadtest::testkit::eventually;
+use test_support::eventually;
 
 use crate::parts::*;
 

@@ -6,7 +6,7 @@ use corten::{
     batch::Consumer,
     graph::{Fanout, HealthState},
 };
-use loadtest::testkit::eventually;
+use test_support::eventually;
 use tokio::time::Instant;
 
 use crate::{parts::*, remote::becomes};

@@ -9,7 +9,7 @@ use std::{
 };
 
 use corten::graph::{Engine, HealthState};
-use loadtest::testkit::eventually;
+use test_support::eventually;
 
 use crate::{
     parts::*,

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use loadtest::testkit::eventually;
+use test_support::eventually;
 use tokio::time::Instant;
 
 use crate::parts::*;

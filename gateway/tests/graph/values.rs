@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use corten::graph::HealthState;
-use loadtest::testkit::eventually;
+use test_support::eventually;
 
 use crate::{
     parts::*,

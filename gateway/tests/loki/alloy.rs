@@ -4,12 +4,7 @@ use std::{fs, path::Path};
 
 use jiff::Timestamp;
 use serde_json::json;
-
-use super::{
-    api::Api,
-    gateway::{Gateway, free},
-    stand_in::Loki,
-};
+use test_support::{ReceiverGateway, free_port, kubernetes::Api, loki::Loki};
 
 const POD: &str = "/api/v1/namespaces/shop/pods/web";
 
@@ -100,7 +95,7 @@ async fn sources_resume_from_alloy_positions() {
         old.display(),
         late.display(),
     );
-    let gateway = Gateway::start(folder.path(), &configuration, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
     loki.until_lines(3).await;
     // A file that Alloy never read is read in full, even if a position exists for its path.
     fs::write(&late, "file of later\n").unwrap();

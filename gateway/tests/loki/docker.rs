@@ -13,12 +13,8 @@ use axum::{
     extract::Request,
     http::{Response, StatusCode},
 };
+use test_support::{ReceiverGateway, free_port, loki::Loki};
 use tokio::task::JoinSet;
-
-use super::{
-    gateway::{Gateway, free},
-    stand_in::Loki,
-};
 
 /// A container in the mock engine.
 #[derive(Clone, Default)]
@@ -100,7 +96,7 @@ impl Container {
 
 /// Waits until exactly this many lines have been accepted across all restarts. More would mean
 /// duplicates.
-async fn until_taken(gateway: &Gateway, count: u64) {
+async fn until_taken(gateway: &ReceiverGateway, count: u64) {
     let row = format!(
         "corten_ledger_items_total{{component=\"loki.source.docker.in\",signal=\"logs\",tenant=\"\",\
          outcome=\"accepted\",reason=\"\"}} {count}\n"
@@ -162,14 +158,14 @@ async fn each_line_of_a_container_is_read_once_across_kills() {
     ] {
         container.print(stream, seconds, line);
     }
-    let ports = free();
-    let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let ports = free_port();
+    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, 5).await;
     for round in 0..2 {
         gateway.kill().await;
         container.print(1, 40_000, &format!("same time {round}"));
         container.print(2, 40_001 + round, &format!("new {round}"));
-        gateway = Gateway::start(folder.path(), &configuration, ports).await;
+        gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
         until_taken(&gateway, 7 + 2 * round).await;
     }
     loki.until_lines(8).await;

@@ -8,9 +8,9 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    gateway::{Gateway, free},
-    stand_in::{Loki, Mood},
+use test_support::{
+    ReceiverGateway, free_port,
+    loki::{Loki, Mood},
 };
 
 fn append(path: &Path, text: &str) {
@@ -105,11 +105,11 @@ async fn container_lines_arrive_once_across_kills_and_rotations() {
     let include = folder.path().join("pods/*/*/*.log");
     let operators = "operators = [{ type = \"container\" }]";
     let configuration = config(&address, &include, operators, "log.iostream");
-    let ports = free();
+    let ports = free_port();
     let line =
         |tag: &str, text: &str| format!("2026-01-07T10:00:00.000000001Z stdout {tag} {text}\n");
     let mut number = 0;
-    let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     for round in 0..3 {
         let mut text = String::new();
         for _ in 0..200 {
@@ -128,7 +128,7 @@ async fn container_lines_arrive_once_across_kills_and_rotations() {
         }
         append(&path, &line("F", &format!("ne {number}")));
         number += 1;
-        gateway = Gateway::start(folder.path(), &configuration, ports).await;
+        gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     }
     let bodies = arrived(&loki, number).await;
     for number in 0..number {
@@ -155,14 +155,14 @@ async fn multiline_entries_keep_header_and_record_number() {
             metadata_operators = [{ type = \"regex_parser\", regex = \"env=(?P<env>.+)\" }]
         }";
     let configuration = config(&address, &path, more, "env,n");
-    let ports = free();
+    let ports = free_port();
     append(&path, "# env=prod\nSTART 1\n  at a\nSTART 2\n");
-    let gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     // The last entry is flushed after a period without new lines.
     arrived(&loki, 2).await;
     gateway.kill().await;
     append(&path, "START 3\n  at b\n  at c");
-    let _gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let _gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     let bodies = arrived(&loki, 3).await;
     for (body, number) in [
         ("START 1\n  at a", "1"),
@@ -185,7 +185,7 @@ async fn file_is_deleted_after_it_is_accepted() {
     append(&path, "one\ntwo");
     loki.set(Mood::Down);
     let configuration = config(&address, &path, "delete_after_read = true", "x");
-    let _gateway = Gateway::start(folder.path(), &configuration, free()).await;
+    let _gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
     for _ in 0..200 {
         if !path.exists() {
             break;

@@ -8,9 +8,9 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    gateway::{Gateway, free},
-    stand_in::{Loki, Mood},
+use test_support::{
+    ReceiverGateway, free_port,
+    loki::{Loki, Mood},
 };
 
 fn append(path: &Path, text: &str) {
@@ -76,7 +76,7 @@ async fn until_each_once(loki: &Loki, count: usize) {
 }
 
 /// Waits until this many lines have been accepted across all restarts.
-async fn until_taken(gateway: &Gateway, lines: usize) {
+async fn until_taken(gateway: &ReceiverGateway, lines: usize) {
     let row = format!(
         "corten_ledger_items_total{{component=\"loki.source.file.in\",signal=\"logs\",tenant=\"\",\
          outcome=\"accepted\",reason=\"\"}} {lines}\n"
@@ -94,8 +94,8 @@ async fn renamed_file_is_read_once_across_kills() {
         path.display()
     );
     let configuration = config(&address, &targets, "", "loki.write.out.receiver");
-    let ports = free();
-    let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let ports = free_port();
+    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     let mut number = 0;
     let mut write = |count: usize| {
         for _ in 0..count {
@@ -116,7 +116,7 @@ async fn renamed_file_is_read_once_across_kills() {
         write(50);
         fs::rename(&path, folder.path().join(format!("app.log.{round}"))).unwrap();
         write(50);
-        gateway = Gateway::start(folder.path(), &configuration, ports).await;
+        gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
         until_taken(&gateway, write(100)).await;
         fs::rename(&path, folder.path().join(format!("app.log.b{round}"))).unwrap();
         until_taken(&gateway, write(100)).await;
@@ -145,7 +145,7 @@ async fn truncated_or_recreated_file_is_read_from_start() {
     );
     let more = "file_match {\n enabled = true\n sync_period = \"50ms\"\n}";
     let configuration = config(&address, &targets, more, "loki.write.out.receiver");
-    let gateway = Gateway::start(folder.path(), &configuration, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
     loki.until_lines(3).await;
     fs::File::options()
         .write(true)
@@ -183,8 +183,8 @@ async fn multiline_blocks_survive_partial_writes() {
     let path = folder.path().join("app.log");
     let targets = format!("[{{ __path__ = \"{}\" }}]", path.display());
     let configuration = config(&address, &targets, "", "loki.process.blocks.receiver");
-    let ports = free();
-    let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let ports = free_port();
+    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     for number in 0..20 {
         append(&path, &format!("START {number}\n  more\n"));
         tokio::time::sleep(Duration::from_millis(30)).await;
@@ -192,7 +192,7 @@ async fn multiline_blocks_survive_partial_writes() {
         append(&path, "ore\n");
         if number == 10 {
             gateway.kill().await;
-            gateway = Gateway::start(folder.path(), &configuration, ports).await;
+            gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
         }
     }
     // The last block is flushed after one idle second.
@@ -220,19 +220,19 @@ async fn archives_and_encodings_are_read() {
     let targets = format!("[{{ __path__ = \"{}\" }}]", path.display());
     let more = "decompression {\n enabled = true\n format = \"gz\"\n}";
     let configuration = config(&address, &targets, more, "loki.write.out.receiver");
-    let ports = free();
+    let ports = free_port();
     // `tail_from_end` skips the content that existed when the component first ran.
     let text = folder.path().join("latin.log");
     fs::write(&text, b"old\ngr\xfc\xdfe").unwrap();
     for _ in 0..2 {
-        let gateway = Gateway::start(folder.path(), &configuration, ports).await;
+        let gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
         until_each_once(&loki, 3).await;
         gateway.kill().await;
     }
     let targets = format!("[{{ __path__ = \"{}\" }}]", text.display());
     let more = "encoding = \"windows-1252\"\ntail_from_end = true";
     let configuration = config(&address, &targets, more, "loki.write.out.receiver");
-    let gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     tokio::time::sleep(Duration::from_millis(300)).await;
     append(&text, "\n");
     loki.until_lines(4).await;
@@ -262,16 +262,16 @@ async fn positions_follow_files_not_names_or_labels() {
         });
         number
     };
-    let ports = free();
+    let ports = free_port();
     let lines = write(&path);
-    let gateway = Gateway::start(folder.path(), &configuration("job = \"a\""), ports).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration("job = \"a\""), ports).await;
     until_taken(&gateway, lines).await;
     gateway.kill().await;
     write(&path);
     fs::rename(&path, older("2")).unwrap();
     write(&older("1"));
     let lines = write(&path);
-    let gateway = Gateway::start(folder.path(), &configuration("job = \"b\""), ports).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration("job = \"b\""), ports).await;
     until_taken(&gateway, lines).await;
     fs::rename(&path, older("0")).unwrap();
     let lines = write(&path);
@@ -291,7 +291,7 @@ async fn last_lines_of_deleted_file_arrive() {
     let more = "file_match {\n enabled = true\n sync_period = \"50ms\"\n}";
     let configuration = config(&address, &targets, more, "loki.process.blocks.receiver");
     append(&path, "START\n");
-    let gateway = Gateway::start(folder.path(), &configuration, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
     assert!(
         gateway
             .says(

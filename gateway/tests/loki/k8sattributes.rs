@@ -1,12 +1,7 @@
 //! Adding pod metadata to logs, with a mock API server.
 
 use serde_json::json;
-
-use super::{
-    api::Api,
-    gateway::{Gateway, free},
-    stand_in::Loki,
-};
+use test_support::{ReceiverGateway, free_port, kubernetes::Api, loki::Loki};
 
 const PODS: &str = "/api/v1/pods";
 
@@ -57,7 +52,7 @@ async fn first_log_record_already_has_pod_metadata() {
          \"20ms\"\n}}\n}}"
     );
     let configuration = format!("{CONFIGURATION}{write}");
-    let gateway = Gateway::start(folder.path(), &configuration, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
     let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [{
         "timeUnixNano": "1767312000000000000", "body": { "stringValue": "hello" },
     }] }] }] });

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use kafka::stand_in::Broker;
-use tokio::time::{sleep, timeout};
-
-use super::{
-    gateway::{Gateway, free},
-    stand_in::{Loki, Mood},
+use test_support::{
+    ReceiverGateway, free_port,
+    loki::{Loki, Mood},
 };
+use tokio::time::{sleep, timeout};
 
 fn config(address: &str, brokers: &str, password: &str) -> String {
     format!(
@@ -64,8 +63,8 @@ async fn each_record_is_read_once_across_kills() {
     broker.write("events", 0, &["one", "two"]);
     broker.write("events", 1, &["three"]);
     let config = config(&address, &broker.place(), "secret");
-    let ports = free();
-    let gateway = Gateway::start(folder.path(), &config, ports).await;
+    let ports = free_port();
+    let gateway = ReceiverGateway::start(folder.path(), &config, ports).await;
     loki.until_lines(3).await;
 
     // Records in the WAL are not read again after a kill, even if their offset was not committed to
@@ -78,7 +77,7 @@ async fn each_record_is_read_once_across_kills() {
     gateway.kill().await;
     broker.write("events", 0, &["five"]);
     loki.set(Mood::Well);
-    let gateway = Gateway::start(folder.path(), &config, ports).await;
+    let gateway = ReceiverGateway::start(folder.path(), &config, ports).await;
     loki.until_lines(5).await;
     assert_eq!(lines(&loki, 0), ["one", "two", "four", "five"]);
     assert_eq!(lines(&loki, 1), ["three"]);
@@ -94,7 +93,7 @@ async fn invalid_password_is_reported_and_fixed_by_reload() {
     broker.admit("reader", "secret");
     broker.write("events", 0, &["one"]);
     let wrong = config(&address, &broker.place(), "guessed");
-    let gateway = Gateway::start(folder.path(), &wrong, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &wrong, free_port()).await;
     let page = "/api/v0/web/components/loki.source.kafka.in";
     assert!(gateway.says(page, "unhealthy").await);
     assert_eq!(loki.lines(), 0);

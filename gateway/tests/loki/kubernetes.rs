@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use axum::{body::Body, http::Response};
 use jiff::Timestamp;
 use serde_json::{Value, json};
-
-use super::{
-    api::{Api, Instead, gone},
-    gateway::{Gateway, free},
-    stand_in::Loki,
+use test_support::{
+    ReceiverGateway, free_port,
+    kubernetes::{Api, Instead, gone},
+    loki::Loki,
+    wait_until,
 };
 
 const POD: &str = "/api/v1/namespaces/shop/pods/web";
@@ -48,7 +48,7 @@ fn pods(api: &Api) -> String {
 
 /// Waits until exactly this many lines have been accepted across all restarts. More would mean
 /// duplicates.
-async fn until_taken(gateway: &Gateway, component: &str, count: usize) {
+async fn until_taken(gateway: &ReceiverGateway, component: &str, count: usize) {
     let row = format!(
         "corten_ledger_items_total{{component=\"{component}\",signal=\"logs\",tenant=\"\",\
          outcome=\"accepted\",reason=\"\"}} {count}\n"
@@ -80,9 +80,9 @@ async fn pod_lines_are_read_once_across_failures() {
     for (tenths, line) in [(1, "one"), (1, "two"), (4, "three"), (3, "four"), (5, "")] {
         write(&api, tenths, line);
     }
-    let ports = free();
+    let ports = free_port();
     let configuration = configuration(&pods(&api), &address);
-    let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 5).await;
     // New lines are followed.
     write(&api, 5, "same time");
@@ -99,7 +99,7 @@ async fn pod_lines_are_read_once_across_failures() {
     write(&api, 6, "last words");
     api.begin(POD);
     write(&api, 7, "first words");
-    gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 9).await;
 
     // The log is rotated while the connection is down, so all remaining lines are new.
@@ -122,12 +122,7 @@ async fn pod_lines_are_read_once_across_failures() {
         api.stop().await;
         write(&api, 10, &format!("while it fails {number}"));
         api.restart().await;
-        for _ in 0..600 {
-            if api.asked(false).len() > asked + 1 {
-                break;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
+        wait_until(async || api.asked(false).len() > asked + 1).await;
         assert!(
             api.asked(false).len() > asked,
             "the request was not retried"
@@ -181,8 +176,8 @@ async fn events_are_read_once_across_kills_and_expired_versions() {
         api.address
     );
     let configuration = configuration(&source, &address);
-    let ports = free();
-    let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let ports = free_port();
+    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 2).await;
     // An event that is older than the last one, and one that recurs.
     say("c", 1);
@@ -193,7 +188,7 @@ async fn events_are_read_once_across_kills_and_expired_versions() {
     gateway.kill().await;
     say("d", 2);
     let lists = api.asked(false).len();
-    gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 5).await;
     assert_eq!(
         api.asked(false).len(),
@@ -205,7 +200,7 @@ async fn events_are_read_once_across_kills_and_expired_versions() {
     gateway.kill().await;
     say("e", 2);
     api.forget();
-    gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 6).await;
     // The version can also expire during a watch.
     say("f", 7);
@@ -269,7 +264,7 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
         api.address
     );
     let configuration = configuration(&source, &address);
-    let gateway = Gateway::start(folder.path(), &configuration, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
     for (id, what, _) in SOURCES {
         until_taken(&gateway, id, 1).await;
         let page = format!("/api/v0/web/components/{id}");
@@ -332,7 +327,7 @@ async fn podlogs_resources_select_pods() {
         api.address
     );
     let configuration = configuration(&source, &address);
-    let gateway = Gateway::start(folder.path(), &configuration, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
     until_taken(&gateway, IN, 1).await;
     // The resource now selects another pod.
     api.set(resources, "some", Some(resource("db")));

@@ -3,13 +3,11 @@
 use std::{collections::BTreeSet, fs::OpenOptions, io::Write, path::Path, time::Duration};
 
 use http::Method;
-use loadtest::testkit;
-use tokio::time::Instant;
-
-use super::{
-    gateway::{Gateway, free},
-    stand_in::{Loki, Mood},
+use test_support::{
+    ReceiverGateway, free_port,
+    loki::{Loki, Mood},
 };
+use tokio::time::Instant;
 
 fn config(address: &str, source: &str, stages: &str) -> String {
     format!(
@@ -49,7 +47,7 @@ fn append(path: &Path, text: &str) {
 }
 
 /// Sends a push request and returns the status.
-async fn push(gateway: &Gateway, body: String) -> u16 {
+async fn push(gateway: &ReceiverGateway, body: String) -> u16 {
     let headers = [("content-type", "application/json")];
     let answer = gateway.post("/loki/api/v1/push", &headers, body);
     answer.await.0.as_u16()
@@ -74,7 +72,7 @@ async fn pending_block_does_not_delay_other_streams() {
         }";
     append(&path, "2026-01-07T10:00:00Z stdout F START quiet\n");
     let configuration = config(&address, &file(&path), stages);
-    let gateway = Gateway::start(folder.path(), &configuration, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
     let began = Instant::now();
     for number in 0..20 {
         append(
@@ -106,8 +104,8 @@ async fn block_spans_pushes_reloads_and_kills() {
         max_wait_time = \"6s\"
     }";
     let configuration = config(&address, source, stages);
-    let ports = free();
-    let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let ports = free_port();
+    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     let mut time = 1_767_780_000_000_000_000_u64;
     let mut body = |stream: &str, line: &str| {
         time += 1;
@@ -128,7 +126,7 @@ async fn block_spans_pushes_reloads_and_kills() {
             }
             if line.ends_with('a') {
                 gateway.kill().await;
-                gateway = Gateway::start(folder.path(), &configuration, ports).await;
+                gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
             }
         }
     }
@@ -170,7 +168,7 @@ async fn dropped_lines_are_counted_once() {
         drop_counter_reason = \"too/loud\"
     }";
     let configuration = config(&address, source, stages);
-    let gateway = Gateway::start(folder.path(), &configuration, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
     for (app, line) in [("noise", "a"), ("shop", "debug"), ("shop", "kept")] {
         let body = format!(
             r#"{{"streams": [{{"stream": {{"app": "{app}"}}, "values": [["1", "{line}"]]}}]}}"#
@@ -198,7 +196,7 @@ async fn dropped_lines_are_counted_once() {
 async fn open_block_too_large_to_requeue_does_not_stall() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let api = format!("127.0.0.1:{}", free());
+    let api = format!("127.0.0.1:{}", free_port());
     let (host, port) = api.split_once(':').unwrap();
     let source = format!(
         "loki.source.api \"in\" {{
@@ -214,8 +212,7 @@ async fn open_block_too_large_to_requeue_does_not_stall() {
         max_wait_time = \"1s\"
     }";
     let (configuration, flags) = (config(&address, &source, stages), ["--storage.budget=4MiB"]);
-    let program = env!("CARGO_BIN_EXE_corten");
-    let gateway = testkit::Gateway::start(program, folder.path(), &configuration, &flags);
+    let gateway = test_support::Gateway::start(folder.path(), &configuration, &flags);
     let _gateway = gateway.await.unwrap();
     // The first line is complete, so the second is written to the queue again. Both copies together
     // exceed half of the budget.
@@ -227,7 +224,7 @@ async fn open_block_too_large_to_requeue_does_not_stall() {
     let body = serde_json::json!({ "streams": [{ "stream": { "app": "a" }, "values": values }] });
     let json = [("content-type", "application/json")];
     let push = async || {
-        let answer = testkit::ask(
+        let answer = test_support::http_request(
             &api,
             Method::POST,
             "/loki/api/v1/push",
@@ -236,7 +233,7 @@ async fn open_block_too_large_to_requeue_does_not_stall() {
         );
         answer.await.is_ok_and(|(status, _)| status == 204)
     };
-    testkit::eventually(push).await;
+    test_support::eventually(push).await;
     loki.until_lines(2).await;
     assert!(lines(&loki) == wanted.into());
 }

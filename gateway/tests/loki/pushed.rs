@@ -3,16 +3,13 @@
 use std::collections::BTreeMap;
 
 use loadtest::ports;
+use test_support::{ReceiverGateway, free_port, loki::Loki};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, UdpSocket},
 };
 
-use super::{
-    filelog::{arrived, way},
-    gateway::{Gateway, free},
-    stand_in::Loki,
-};
+use super::filelog::{arrived, way};
 
 const OUTPUT: &str = "output {
     logs = [otelcol.processor.attributes.hints.input]
@@ -53,7 +50,7 @@ async fn tcp_lines_and_syslog_messages_become_records() {
         {}",
         way(&address, "net.peer.ip, hostname, appname")
     );
-    let gateway = Gateway::start(folder.path(), &config, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &config, free_port()).await;
     let mut lines = TcpStream::connect(&gateway.api).await.unwrap();
     lines.write_all(b"one line\nand half").await.unwrap();
     lines.write_all(b" another\n").await.unwrap();
@@ -90,7 +87,7 @@ async fn fluent_forward_chunks_are_acknowledged() {
         {}",
         way(&address, "fluent.tag")
     );
-    let gateway = Gateway::start(folder.path(), &config, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &config, free_port()).await;
     // ["t", [[1700000000, {"log": "line"}]], {"chunk": "c"}]
     let mut event = b"\x93\xa1t\x91\x92\xce".to_vec();
     event.extend(1_700_000_000_u32.to_be_bytes());
@@ -117,7 +114,7 @@ async fn splunk_hec_responses_match_splunk() {
         {}",
         way(&address, "field")
     );
-    let gateway = Gateway::start(folder.path(), &config, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &config, free_port()).await;
     let post = async |path: &str, body: &'static str| {
         let path = format!("/services/collector{path}");
         let (status, said) = gateway.post(&path, &[], body).await;

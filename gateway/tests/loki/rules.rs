@@ -3,17 +3,12 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use axum::{Router, body::Body, extract::Request, http::Response};
 use serde_json::{Value, json};
+use test_support::{ReceiverGateway, free_port, kubernetes::Api, wait_until};
 use tokio::task::JoinSet;
-
-use crate::{
-    api::Api,
-    gateway::{Gateway, free},
-};
 
 const RESOURCES: &str = "/apis/monitoring.coreos.com/v1/prometheusrules";
 const UID: &str = "00000000-0000-0000-0000-000000000001";
@@ -72,13 +67,11 @@ fn resource(groups: &Value) -> Value {
 
 async fn until(groups: &Groups, expected: &[&str]) {
     let names = || groups.lock().unwrap().keys().cloned().collect::<Vec<_>>();
-    for _ in 0..400 {
-        if names() == expected {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    panic!("{:?}", names());
+    assert!(
+        wait_until(async || names() == expected).await,
+        "{:?}",
+        names()
+    );
 }
 
 #[tokio::test]
@@ -113,7 +106,7 @@ async fn rules_are_synced_and_unmanaged_groups_are_kept() {
         "mimir.rules.kubernetes \"all\" {{\n address = \"{url}\"\n tenant_id = \"team\"\n\
          extra_query_matchers {{\n matcher {{\n name = \"c\"\n match_type = \"=\"\n value = \"k\"\n}}\n}}\n}}"
     );
-    let gateway = Gateway::start(folder.path(), &configuration, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
     let path = |name: &str| format!("/alloy%2Fshop%2Fweb%2F{UID}/{name}");
     let (a, b) = (path("a"), path("b"));
     until(&groups, &[&a, &b, "/by-hand/x"]).await;

@@ -1,14 +1,12 @@
 //! Valid and malformed syslog messages in the `corten` binary.
 
-use loadtest::ports;
+use test_support::{
+    ReceiverGateway, free_address, free_port,
+    loki::{Loki, Mood},
+};
 use tokio::{
     io::AsyncWriteExt,
     net::{TcpStream, UdpSocket},
-};
-
-use super::{
-    gateway::{Gateway, free},
-    stand_in::{Loki, Mood},
 };
 
 /// A configuration with these listeners, of which the first is at `PORT`.
@@ -49,7 +47,7 @@ fn lines(loki: &Loki, labels: &str) -> Vec<String> {
 }
 
 /// Waits until this many messages have been accepted across all restarts.
-async fn until_taken(gateway: &Gateway, count: usize) {
+async fn until_taken(gateway: &ReceiverGateway, count: usize) {
     let row = format!(
         "corten_ledger_items_total{{component=\"loki.source.syslog.in\",signal=\"logs\",tenant=\"\",\
          outcome=\"accepted\",reason=\"\"}} {count}\n"
@@ -61,7 +59,7 @@ async fn until_taken(gateway: &Gateway, count: usize) {
 async fn messages_become_lines_with_relabelled_labels() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let udp = ports::free(1).unwrap()[0];
+    let udp = free_address();
     let listeners = format!(
         "listener {{
             address = \"127.0.0.1:PORT\"
@@ -76,7 +74,8 @@ async fn messages_become_lines_with_relabelled_labels() {
             labels = {{ way = \"udp\" }}
         }}"
     );
-    let gateway = Gateway::start(folder.path(), &config(&address, &listeners), free()).await;
+    let gateway =
+        ReceiverGateway::start(folder.path(), &config(&address, &listeners), free_port()).await;
     let mut tcp = TcpStream::connect(&gateway.api).await.unwrap();
     let one = "<165>1 2026-01-02T03:04:05.5Z h app - - [x@1 k=\"v\"] counted\nlines";
     let counted = format!("{} {one}", one.len());
@@ -110,7 +109,7 @@ async fn messages_become_lines_with_relabelled_labels() {
 async fn malformed_messages_still_become_lines() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let udp = ports::free(1).unwrap()[0];
+    let udp = free_address();
     let listeners = format!(
         "listener {{
             address = \"127.0.0.1:PORT\"
@@ -123,7 +122,8 @@ async fn malformed_messages_still_become_lines() {
             labels = {{ way = \"udp\" }}
         }}"
     );
-    let gateway = Gateway::start(folder.path(), &config(&address, &listeners), free()).await;
+    let gateway =
+        ReceiverGateway::start(folder.path(), &config(&address, &listeners), free_port()).await;
     let send = async |bytes: &[u8]| {
         let mut tcp = TcpStream::connect(&gateway.api).await.unwrap();
         tcp.write_all(bytes).await.unwrap();
@@ -180,8 +180,8 @@ async fn tcp_messages_are_durable_and_survive_a_kill() {
         address = \"127.0.0.1:PORT\"
         labels = { way = \"tcp\" }
     }";
-    let (configuration, ports) = (config(&address, listeners), free());
-    let gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let (configuration, ports) = (config(&address, listeners), free_port());
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     let mut tcp = TcpStream::connect(&gateway.api).await.unwrap();
     let messages = (0..COUNT).map(|number| format!("<13>1 - - - - - - line {number}\n"));
     let messages: String = messages.collect();
@@ -189,7 +189,7 @@ async fn tcp_messages_are_durable_and_survive_a_kill() {
     until_taken(&gateway, COUNT).await;
     gateway.kill().await;
     loki.set(Mood::Well);
-    let _gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let _gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     loki.until_lines(COUNT).await;
     let lines = lines(&loki, r#"{severity="notice", way="tcp"}"#);
     let expected = (0..COUNT).map(|number| format!("line {number}"));

@@ -4,10 +4,9 @@ use std::io::Write;
 
 use http::StatusCode;
 use protos::loki::Writer;
-
-use super::{
-    gateway::{Gateway, free},
-    stand_in::{Loki, Mood},
+use test_support::{
+    ReceiverGateway, free_port,
+    loki::{Loki, Mood},
 };
 
 const JSON: (&str, &str) = ("content-type", "application/json");
@@ -63,7 +62,7 @@ async fn pushed_lines_reach_every_endpoint() {
     let (one, first) = Loki::start().await;
     let (two, second) = Loki::start().await;
     let ends = write(&first, "") + &write(&second, "name = \"two\"\ntenant_id = \"fallback\"");
-    let gateway = Gateway::start(folder.path(), &config(&ends), free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &config(&ends), free_port()).await;
 
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(numbered(r#"{"job":"json"}"#, 0..3).as_bytes())
@@ -118,7 +117,8 @@ async fn pushed_lines_reach_every_endpoint() {
 async fn lenient_input_is_accepted_and_invalid_stream_is_refused_alone() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let gateway = Gateway::start(folder.path(), &config(&write(&address, "")), free()).await;
+    let gateway =
+        ReceiverGateway::start(folder.path(), &config(&write(&address, "")), free_port()).await;
     let push = "/loki/api/v1/push";
     let mut deflate = flate2::write::DeflateEncoder::new(Vec::new(), flate2::Compression::fast());
     deflate
@@ -155,8 +155,8 @@ async fn acknowledged_lines_survive_kills_and_outages_in_order() {
     let (loki, address) = Loki::start().await;
     loki.set(Mood::Down);
     let configuration = config(&write(&address, "batch_size = \"4KiB\""));
-    let ports = free();
-    let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let ports = free_port();
+    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     for round in 0..3 {
         for part in 0..10 {
             let start = (round * 10 + part) * 20;
@@ -165,7 +165,7 @@ async fn acknowledged_lines_survive_kills_and_outages_in_order() {
             assert_eq!(answer.0, StatusCode::NO_CONTENT);
         }
         gateway.kill().await;
-        gateway = Gateway::start(folder.path(), &configuration, ports).await;
+        gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     }
     loki.set(Mood::Well);
     loki.until_lines(600).await;
@@ -192,7 +192,8 @@ async fn rejected_line_is_dead_lettered_alone() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     loki.set(Mood::Strict);
-    let gateway = Gateway::start(folder.path(), &config(&write(&address, "")), free()).await;
+    let gateway =
+        ReceiverGateway::start(folder.path(), &config(&write(&address, "")), free_port()).await;
     let body = r#"{"streams":[{"stream":{"job":"a"},"values":[["1","one"],["2","poison"],["3","three"]]},
         {"stream":{"job":"b"},"values":[["4","four"]]}]}"#;
     let answer = gateway.post("/loki/api/v1/push", &[JSON], body).await;
@@ -225,7 +226,7 @@ async fn rate_limited_lines_are_retried_unless_disabled() {
         loki.set(Mood::Busy);
     }
     let ends = write(&first, "") + &write(&second, "retry_on_http_429 = false");
-    let gateway = Gateway::start(folder.path(), &config(&ends), free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &config(&ends), free_port()).await;
     let body = numbered(r#"{"job":"a"}"#, 0..2);
     let answer = gateway.post("/loki/api/v1/push", &[JSON], body).await;
     assert_eq!(answer.0, StatusCode::NO_CONTENT);
@@ -243,7 +244,8 @@ async fn rate_limited_lines_are_retried_unless_disabled() {
 async fn invalid_push_is_refused_with_reason() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let gateway = Gateway::start(folder.path(), &config(&write(&address, "")), free()).await;
+    let gateway =
+        ReceiverGateway::start(folder.path(), &config(&write(&address, "")), free_port()).await;
     let push = "/loki/api/v1/push";
     let snappy = |plain: &[u8]| snap::raw::Encoder::new().compress_vec(plain).unwrap();
     for (path, headers, body, status, words) in [
@@ -295,7 +297,7 @@ async fn stream_without_labels_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let config = config(&write(&address, "")).replace("labels = { via = \"corten\" }", "");
-    let gateway = Gateway::start(folder.path(), &config, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &config, free_port()).await;
     let body = r#"{"streams": [{"stream": {}, "values": [["1", "lost"]]},
         {"stream": {"job": "a"}, "values": [["2", "kept"]]}]}"#;
     let (status, words) = gateway.post("/loki/api/v1/push", &[JSON], body).await;
@@ -310,7 +312,8 @@ async fn stream_without_labels_is_refused() {
 async fn otlp_logs_are_mapped_as_loki_maps_them() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let gateway = Gateway::start(folder.path(), &config(&write(&address, "")), free()).await;
+    let gateway =
+        ReceiverGateway::start(folder.path(), &config(&write(&address, "")), free_port()).await;
     let body = r#"{"resourceLogs": [{
         "resource": {"attributes": [{"key": "service.name", "value": {"stringValue": "shop"}},
             {"key": "host.name", "value": {"stringValue": "h"}}]},

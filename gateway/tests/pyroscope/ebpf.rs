@@ -8,9 +8,9 @@ use std::{
     },
 };
 
-use crate::{
-    gateway::{Gateway, free},
-    stand_in::{Arrived, Pyroscope},
+use test_support::{
+    ReceiverGateway, free_port,
+    pyroscope::{Arrived, Pyroscope},
 };
 
 /// Keeps a CPU busy until `stop` is set.
@@ -41,7 +41,7 @@ async fn process_samples_arrive_with_target_labels() {
     let stop = Arc::new(AtomicBool::new(false));
     let work = stop.clone();
     let working = std::thread::spawn(move || hum(&work));
-    let gateway = Gateway::start(folder.path(), &config, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &config, free_port()).await;
     let labels = format!(
         "__name__=process_cpu,otel.scope.name=corten/pyroscope.ebpf,otel.scope.version={},\
          service_name=bee",

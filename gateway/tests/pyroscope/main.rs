@@ -4,11 +4,5 @@
 
 #[cfg(feature = "ebpf")]
 mod ebpf;
-#[path = "../loki/gateway.rs"]
-mod gateway;
-mod profile;
 mod push;
 mod scrape;
-mod stand_in;
-#[path = "../loki/store.rs"]
-mod store;

@@ -6,13 +6,11 @@ use corten::net::grpc::{self, Message};
 use http::{Request, StatusCode};
 use http_body_util::Full;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use tonic::{Code, Status};
-
-use crate::{
-    gateway::{Gateway, free},
-    profile::{Profile, gzip},
-    stand_in::{Arrived, BAD, Mood, Pyroscope},
+use test_support::{
+    ReceiverGateway, free_port,
+    pyroscope::{Arrived, BAD, Mood, Profile, Pyroscope, gzip},
 };
+use tonic::{Code, Status};
 
 const PUSH: &str = "/push.v1.PusherService/Push";
 const PROTO: (&str, &str) = ("content-type", "application/proto");
@@ -89,7 +87,7 @@ async fn pushed_profiles_reach_every_endpoint() {
     let (two, second) = Pyroscope::start().await;
     let own = "headers = {\"X-Scope-OrgID\" = \"own\"}";
     let ends = endpoint(&first, "") + &endpoint(&second, own);
-    let gateway = Gateway::start(folder.path(), &config(&ends), free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &config(&ends), free_port()).await;
 
     let headers = [
         PROTO,
@@ -147,7 +145,11 @@ async fn pushed_profiles_reach_every_endpoint() {
 }
 
 /// Calls the push API over gRPC.
-async fn call(gateway: &Gateway, compressed: bool, bytes: Vec<u8>) -> Result<Message, Status> {
+async fn call(
+    gateway: &ReceiverGateway,
+    compressed: bool,
+    bytes: Vec<u8>,
+) -> Result<Message, Status> {
     let stream = tokio::net::TcpStream::connect(&gateway.api).await.unwrap();
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream))
@@ -172,7 +174,8 @@ fn framed(compressed: bool, bytes: Vec<u8>) -> Bytes {
 async fn push_api_supports_grpc() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
-    let gateway = Gateway::start(folder.path(), &config(&endpoint(&address, "")), free()).await;
+    let gateway =
+        ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
     for (time, compressed) in [(1, false), (2, true)] {
         let request = request(&CPU, [time]);
         let message = if compressed { gzip(&request) } else { request };
@@ -198,8 +201,8 @@ async fn acknowledged_profiles_survive_kills_and_outages() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     pyroscope.set(Mood::Down);
-    let (configuration, ports) = (config(&endpoint(&address, "")), free());
-    let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let (configuration, ports) = (config(&endpoint(&address, "")), free_port());
+    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     for round in 0..3 {
         for part in 0..10 {
             let start = (round * 10 + part) * 10;
@@ -211,7 +214,7 @@ async fn acknowledged_profiles_survive_kills_and_outages() {
         let answer = gateway.post(&path, &[], format!("jfr {round}")).await;
         assert_eq!(answer.0, StatusCode::OK);
         gateway.kill().await;
-        gateway = Gateway::start(folder.path(), &configuration, ports).await;
+        gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     }
     pyroscope
         .until(|pyroscope| pyroscope.answered(503) > 0)
@@ -236,7 +239,8 @@ async fn failing_profile_is_retried_until_others_succeed() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     pyroscope.set(Mood::Down);
-    let gateway = Gateway::start(folder.path(), &config(&endpoint(&address, "")), free()).await;
+    let gateway =
+        ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
     let ingest = async |body: Vec<u8>| {
         let answer = gateway.post("/ingest?name=a&format=jfr", &[], body).await;
         assert_eq!(answer.0, StatusCode::OK);
@@ -277,7 +281,8 @@ async fn rejected_profile_is_dead_lettered_alone() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     pyroscope.set(Mood::Strict);
-    let gateway = Gateway::start(folder.path(), &config(&endpoint(&address, "")), free()).await;
+    let gateway =
+        ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
     let answer = gateway
         .post(PUSH, &[PROTO], request(&CPU, [1, -5, 2]))
         .await;
@@ -300,7 +305,8 @@ async fn rejected_profile_is_dead_lettered_alone() {
 async fn retried_push_is_deduplicated() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
-    let gateway = Gateway::start(folder.path(), &config(&endpoint(&address, "")), free()).await;
+    let gateway =
+        ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
     for _ in 0..3 {
         let answer = gateway.post(PUSH, &[PROTO], request(&CPU, [1])).await;
         assert_eq!(answer.0, StatusCode::OK);
@@ -327,7 +333,7 @@ async fn rate_limited_profiles_are_retried_unless_disabled() {
         pyroscope.set(Mood::Busy);
     }
     let ends = endpoint(&first, "") + &endpoint(&second, "retry_on_http_429 = false");
-    let gateway = Gateway::start(folder.path(), &config(&ends), free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &config(&ends), free_port()).await;
     let answer = gateway.post(PUSH, &[PROTO], request(&CPU, [1, 2])).await;
     assert_eq!(answer.0, StatusCode::OK);
     assert!(gateway.says("/metrics", "reason=\"rate_limited\"} 2").await);
@@ -341,7 +347,8 @@ async fn rate_limited_profiles_are_retried_unless_disabled() {
 async fn invalid_profiles_are_refused_and_counted() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
-    let gateway = Gateway::start(folder.path(), &config(&endpoint(&address, "")), free()).await;
+    let gateway =
+        ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
     let push = |profile: &[u8], labels: &[(&str, &str)]| {
         let profile = protos::pyroscope::Profile {
             id: "",

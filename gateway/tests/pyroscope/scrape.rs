@@ -12,11 +12,9 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-
-use crate::{
-    gateway::{Gateway, free},
-    profile::Profile,
-    stand_in::{Arrived, Mood, Pyroscope},
+use test_support::{
+    ReceiverGateway, free_port,
+    pyroscope::{Arrived, Mood, Profile, Pyroscope},
 };
 
 /// A target whose allocations grow by ten with each scrape.
@@ -77,7 +75,8 @@ async fn scrapes_each_profile_type_and_sends_deltas_once() {
     let (pyroscope, address) = Pyroscope::start().await;
     let target = target().await;
     pyroscope.set(Mood::Down);
-    let gateway = Gateway::start(folder.path(), &config(&target, &address), free()).await;
+    let gateway =
+        ReceiverGateway::start(folder.path(), &config(&target, &address), free_port()).await;
     pyroscope
         .until(|pyroscope| pyroscope.answered(503) > 4)
         .await;

@@ -2,8 +2,8 @@
 
 use std::{io::ErrorKind, net::SocketAddr, time::Duration};
 
-use loadtest::testkit::eventually;
 use protos::Signal;
+use test_support::eventually;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,

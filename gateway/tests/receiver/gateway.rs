@@ -24,6 +24,7 @@ use otelcol::{
 };
 use protos::Signal;
 use syntax::SourceFile;
+use test_support::free_address;
 
 const STABLE: Stability = Stability::GenerallyAvailable;
 
@@ -55,8 +56,8 @@ impl Gateway {
         let services = Services::new(memory.clone(), Logs::start());
         let engine = Engine::new(TABLE, STABLE, services.clone());
         let gateway = Self {
-            grpc: free_port(),
-            http: free_port(),
+            grpc: free_address(),
+            http: free_address(),
             memory,
             services,
             engine,
@@ -178,10 +179,6 @@ impl Default for Setup<'_> {
             to,
         }
     }
-}
-
-fn free_port() -> SocketAddr {
-    loadtest::ports::free(1).unwrap()[0]
 }
 
 // The test sink.

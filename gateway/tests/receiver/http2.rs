@@ -13,8 +13,8 @@ use h2::{
     client::{ResponseFuture, SendRequest},
 };
 use http::Request;
-use loadtest::testkit::eventually;
 use protos::Signal;
+use test_support::eventually;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,

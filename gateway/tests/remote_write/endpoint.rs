@@ -19,6 +19,7 @@ use protos::{
     otlp::Message,
     prometheus::messages::{v1, v2},
 };
+use test_support::wait_until;
 use tokio::{net::TcpListener, task::JoinHandle};
 
 /// A scripted response.
@@ -172,12 +173,7 @@ impl Endpoint {
 
     /// Waits for exactly this many samples, histograms and exemplars.
     pub(crate) async fn until(&self, count: usize) -> Vec<Arrived> {
-        for _ in 0..600 {
-            if self.arrived().len() >= count {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        wait_until(async || self.arrived().len() >= count).await;
         let arrived = self.arrived();
         assert_eq!(arrived.len(), count, "{arrived:?}");
         arrived

@@ -4,13 +4,11 @@ use std::{
     collections::BTreeMap,
     path::Path,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use corten::{
     app::App, batch::MemoryBudget, graph::Stability, services::Services, telemetry::Logs,
 };
-use loadtest::ports;
 use protos::{
     otlp::Message,
     prometheus::messages::{
@@ -19,6 +17,7 @@ use protos::{
     },
 };
 use syntax::SourceFile;
+use test_support::{eventually, free_address, wait_until};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -52,7 +51,7 @@ impl Gateway {
     pub(crate) async fn with(folder: &Path, remote_write: &str, receiver: &str) -> Self {
         let services = Services::new(MemoryBudget::new(256 << 20), Logs::start());
         services.open(wal::Wal::open(wal::Options::new(folder)).unwrap());
-        let address = ports::free(1).unwrap()[0];
+        let address = free_address();
         let text = format!(
             "prometheus.receive_http \"in\" {{
                 http {{
@@ -72,23 +71,12 @@ impl Gateway {
         if let Err(error) = app.load().await {
             panic!("{error}");
         }
-        let gateway = Self {
+        eventually(async || TcpStream::connect(address).await.is_ok()).await;
+        Self {
             services,
             app,
             receiver: address.to_string(),
-        };
-        gateway.wait().await;
-        gateway
-    }
-
-    async fn wait(&self) {
-        for _ in 0..600 {
-            if TcpStream::connect(&self.receiver).await.is_ok() {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        panic!("nothing is listening on {}", self.receiver);
     }
 
     /// Stops the gateway and closes the WAL.
@@ -136,12 +124,7 @@ impl Gateway {
     /// Waits until the queue is empty, and returns the dropped items by reason.
     pub(crate) async fn drained(&self) -> BTreeMap<String, u64> {
         const QUEUE: &str = "prometheus.remote_write.out";
-        for _ in 0..600 {
-            if self.queue(QUEUE).0 == 0 {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        wait_until(async || self.queue(QUEUE).0 == 0).await;
         let (items, dropped) = self.queue(QUEUE);
         assert_eq!(items, 0, "{dropped:?}");
         dropped

@@ -4,21 +4,18 @@
 use std::{
     collections::{BTreeMap, HashMap},
     path::Path,
-    process::Stdio,
     sync::Mutex,
     time::Duration,
 };
 
-use loadtest::ports;
 use protos::otlp::Message;
-use tokio::{net::TcpStream, process::Child};
+use test_support::{Gateway, eventually, free_address, wait_until};
+use tokio::net::TcpStream;
 
 use crate::{
     endpoint::{Answer, Endpoint},
     gateway::{self, THEN, scrape},
 };
-
-const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 
 const KILLS: u32 = 6;
 
@@ -30,7 +27,7 @@ const SERIES: usize = 30;
 /// The gateway as a process.
 struct Process {
     receiver: String,
-    child: Child,
+    gateway: Gateway,
 }
 
 impl Process {
@@ -54,28 +51,12 @@ impl Process {
                 }}
             }}"
         );
-        let file = folder.join("config.alloy");
-        std::fs::write(&file, text).unwrap();
-        let child = tokio::process::Command::new(CORTEN)
-            .arg("run")
-            .arg(&file)
-            .arg("--server.http.listen-addr=127.0.0.1:0")
-            .arg(format!("--storage.path={}", folder.join("data").display()))
-            .stderr(Stdio::null())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
-        let process = Self {
+        let gateway = Gateway::start(folder, &text, &[]).await.unwrap();
+        eventually(async || TcpStream::connect(receiver).await.is_ok()).await;
+        Self {
             receiver: receiver.to_owned(),
-            child,
-        };
-        for _ in 0..1200 {
-            if TcpStream::connect(&process.receiver).await.is_ok() {
-                return process;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            gateway,
         }
-        panic!("the gateway is not listening");
     }
 
     /// Sends one sample per series, and returns whether the request was acknowledged.
@@ -124,45 +105,34 @@ async fn acknowledged_samples_survive_kills() {
     let endpoint = Endpoint::start().await;
     endpoint.slow(Duration::from_millis(3));
     judge(&endpoint);
-    let receiver = ports::free(1).unwrap()[0].to_string();
+    let receiver = free_address().to_string();
     let mut process = Process::start(folder.path(), &receiver, &endpoint.url()).await;
     let mut moment = 0;
     for kill in 0..=KILLS {
         for _ in 0..MOMENTS {
             // The client retries until it gets a response.
-            for _ in 0..1200 {
-                if process.send(moment).await {
-                    break;
-                }
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
+            eventually(async || process.send(moment).await).await;
             moment += 1;
         }
         if kill < KILLS {
             tokio::time::sleep(Duration::from_millis(u64::from(kill) * 7)).await;
-            process.child.start_kill().unwrap();
-            process.child.wait().await.unwrap();
+            process.gateway.kill().await.unwrap();
             process = Process::start(folder.path(), &receiver, &endpoint.url()).await;
         }
     }
-    for _ in 0..600 {
-        if arrived(&endpoint)
+    let samples = || {
+        arrived(&endpoint)
             .values()
             .map(BTreeMap::len)
             .sum::<usize>()
-            >= SERIES * moment as usize
-        {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    };
+    wait_until(async || samples() >= SERIES * moment as usize).await;
     for (instance, samples) in arrived(&endpoint) {
         let expected = (0..moment).map(|moment| (THEN + moment, (moment as f64).to_bits()));
         assert!(samples.into_iter().eq(expected), "{instance}");
     }
     assert_eq!(arrived(&endpoint).len(), SERIES);
-    process.child.start_kill().unwrap();
-    process.child.wait().await.unwrap();
+    process.gateway.kill().await.unwrap();
     let log = wal::Wal::open(wal::Options::new(folder.path().join("data"))).unwrap();
     let queues = log.queues().into_iter();
     let letters = queues.filter(|queue| queue.name.starts_with("dead-letters/"));

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use test_support::wait_until;
+
 use crate::{
     endpoint::{Answer, Endpoint},
     gateway::{Gateway, THEN, request, scrape, series},
@@ -268,14 +270,8 @@ async fn missing_password_file_is_reported_and_data_waits() {
     );
     let gateway = Gateway::start(&folder.path().join("data"), &text).await;
     gateway.send(&scrape(3, 1)).await;
-    let mut health = String::new();
-    for _ in 0..400 {
-        health = gateway.health().await;
-        if health.starts_with("Unhealthy") {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    wait_until(async || gateway.health().await.starts_with("Unhealthy")).await;
+    let health = gateway.health().await;
     assert!(
         health.contains("cannot send") && health.contains("password"),
         "{health}"

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use test_support::wait_until;
+
 use crate::{
     endpoint::{Endpoint, What},
     gateway::{Gateway, THEN, complaint, everything, request, scrape, series},
@@ -154,12 +156,7 @@ async fn metadata_only_request_is_delivered() {
     let mut only = everything();
     only.timeseries.clear();
     gateway.send(&only).await;
-    for _ in 0..200 {
-        if !backend.taken().is_empty() {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+    wait_until(async || !backend.taken().is_empty()).await;
     let taken = backend.taken();
     assert_eq!(
         taken[0].metadata["requests_total"],

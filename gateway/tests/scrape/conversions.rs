@@ -1,6 +1,6 @@
 //! Round trips of series through OTLP, and optional scrape features.
 
-use loadtest::testkit::eventually;
+use test_support::eventually;
 
 use crate::graph::{Exposer, Graph, answer, config, given, last};
 

@@ -1,6 +1,6 @@
 //! In-process scraping of built-in exporters, followed by relabeling.
 
-use loadtest::testkit::eventually;
+use test_support::eventually;
 
 use crate::graph::{Graph, config, given, last};
 

@@ -1,13 +1,10 @@
 //! Scraping the targets of changing Prometheus Operator resources.
 
 use axum::{body::Body, http::Response};
-use loadtest::testkit::eventually;
 use serde_json::{Value, json};
+use test_support::{eventually, kubernetes::Api};
 
-use crate::{
-    api::Api,
-    graph::{Exposer, Graph, answer, given, last},
-};
+use crate::graph::{Exposer, Graph, answer, given, last};
 
 const MONITORS: &str = "/apis/monitoring.coreos.com/v1/servicemonitors";
 const SECRETS: &str = "/api/v1/namespaces/shop/secrets";

@@ -7,7 +7,7 @@ use std::{
 };
 
 use loadtest::ports;
-use loadtest::testkit::eventually;
+use test_support::{eventually, free_address};
 
 use crate::graph::{Graph, config, given, last};
 
@@ -62,7 +62,7 @@ async fn statsd_metrics_are_scraped() {
 
 #[tokio::test]
 async fn unreachable_server_is_down_and_password_is_hidden() {
-    let free = ports::free(1).unwrap()[0];
+    let free = free_address();
     let arguments = format!("redis_addr = \"redis://me:hidden@{free}\"");
     let graph = Graph::run(&scraping("gone", "redis", &arguments)).await;
     eventually(async || last("gone", "redis_up") == Some(Some(0.0))).await;

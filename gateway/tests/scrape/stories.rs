@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, io::Write};
 
 use axum::{body::Body, response::Response};
-use loadtest::testkit::eventually;
 use protos::otlp::Message;
 use protos::prometheus::messages::client;
+use test_support::eventually;
 
 use crate::graph::{Exposer, Graph, answer, config, given, last};
 

@@ -23,7 +23,7 @@ use tokio::{
 };
 
 /// Overrides the response for a path and query.
-pub(crate) type Instead = fn(&str) -> Option<Response<Body>>;
+pub type Instead = fn(&str) -> Option<Response<Body>>;
 
 /// The server's objects and the requests it has received.
 #[derive(Default)]
@@ -54,19 +54,19 @@ struct Written {
 }
 
 /// A server on loopback. Watches end when it restarts.
-pub(crate) struct Api {
+pub struct Api {
     state: Arc<Mutex<State>>,
     /// Notified of each change.
     changed: watch::Sender<u64>,
     /// The public address. A relay to `behind` lets tests cut connections.
-    pub(crate) address: SocketAddr,
+    pub address: SocketAddr,
     behind: SocketAddr,
     _server: JoinSet<()>,
     relay: JoinSet<()>,
 }
 
 impl Api {
-    pub(crate) async fn start() -> Self {
+    pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, behind) = (front.local_addr().unwrap(), listener.local_addr().unwrap());
@@ -89,12 +89,12 @@ impl Api {
     }
 
     /// The latest resource version.
-    pub(crate) fn version(&self) -> u64 {
+    pub fn version(&self) -> u64 {
         self.state.lock().unwrap().version
     }
 
     /// Starts or restarts the pod's only container.
-    pub(crate) fn begin(&self, pod: &str) {
+    pub fn begin(&self, pod: &str) {
         let (path, name) = pod.rsplit_once('/').unwrap();
         let mut state = self.state.lock().unwrap();
         let instances = state.logs.entry(pod.to_owned()).or_default();
@@ -124,7 +124,7 @@ impl Api {
     }
 
     /// Appends a line to the pod's log.
-    pub(crate) fn write(&self, pod: &str, time: Timestamp, line: &str) {
+    pub fn write(&self, pod: &str, time: Timestamp, line: &str) {
         let mut state = self.state.lock().unwrap();
         let instances = state.logs.get_mut(pod).unwrap();
         let instance = instances.last_mut().unwrap();
@@ -134,36 +134,36 @@ impl Api {
     }
 
     /// The number of readers of the pod's log.
-    pub(crate) fn readers(&self, pod: &str) -> usize {
+    pub fn readers(&self, pod: &str) -> usize {
         let state = self.state.lock().unwrap();
         let instance = state.logs[pod].last().unwrap();
         Arc::strong_count(&instance.readers) - 1
     }
 
     /// The number of open watches.
-    pub(crate) fn watches(&self) -> usize {
+    pub fn watches(&self) -> usize {
         Arc::strong_count(&self.state.lock().unwrap().watches) - 1
     }
 
     /// Discards the pod's log, as a rotation does.
-    pub(crate) fn rotate(&self, pod: &str) {
+    pub fn rotate(&self, pod: &str) {
         let mut state = self.state.lock().unwrap();
         let instances = state.logs.get_mut(pod).unwrap();
         instances.last_mut().unwrap().lines.clear();
     }
 
     /// Stops the server and closes all connections.
-    pub(crate) async fn stop(&mut self) {
+    pub async fn stop(&mut self) {
         self.relay.shutdown().await;
     }
 
-    pub(crate) async fn restart(&mut self) {
+    pub async fn restart(&mut self) {
         let front = TcpListener::bind(self.address).await.unwrap();
         self.relay.spawn(pass_on(front, self.behind));
     }
 
     /// Adds, updates or deletes an object, and notifies watchers.
-    pub(crate) fn set(&self, path: &str, name: &str, object: Option<Value>) {
+    pub fn set(&self, path: &str, name: &str, object: Option<Value>) {
         let mut state = self.state.lock().unwrap();
         state.version += 1;
         let version = state.version;
@@ -186,12 +186,12 @@ impl Api {
     }
 
     /// Returns an existing object.
-    pub(crate) fn object(&self, path: &str, name: &str) -> Value {
+    pub fn object(&self, path: &str, name: &str) -> Value {
         self.state.lock().unwrap().objects[path][name].clone()
     }
 
     /// Sends an event with a new resource version to the watchers of a path.
-    pub(crate) fn say(&self, path: &str, event: impl Fn(u64) -> Value) {
+    pub fn say(&self, path: &str, event: impl Fn(u64) -> Value) {
         let mut state = self.state.lock().unwrap();
         state.version += 1;
         let version = state.version;
@@ -201,18 +201,18 @@ impl Api {
     }
 
     /// Expires all events so far.
-    pub(crate) fn forget(&self) {
+    pub fn forget(&self) {
         let mut state = self.state.lock().unwrap();
         state.forgotten = state.version;
         state.log.clear();
     }
 
-    pub(crate) fn instead(&self, answer: Option<Instead>) {
+    pub fn instead(&self, answer: Option<Instead>) {
         self.state.lock().unwrap().instead = answer;
     }
 
     /// The watch requests, or the other requests: path, query and authorization.
-    pub(crate) fn asked(&self, is_watch: bool) -> Vec<(String, String, String)> {
+    pub fn asked(&self, is_watch: bool) -> Vec<(String, String, String)> {
         let asked = self.state.lock().unwrap().asked.clone();
         let fits =
             |(_, query, _): &(String, String, String)| query.contains("watch=true") == is_watch;
@@ -370,7 +370,7 @@ fn log(
 }
 
 /// The event for an expired resource version.
-pub(crate) fn gone() -> Value {
+pub fn gone() -> Value {
     json!({ "type": "ERROR", "object": {
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "message": "too old resource version", "reason": "Expired", "code": 410,

@@ -1,7 +1,5 @@
 //! Creates Git repositories without the `git` binary.
 
-#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
-
 use std::path::{Path, PathBuf};
 
 use gix::{
@@ -24,13 +22,13 @@ fn author() -> SignatureRef<'static> {
 }
 
 /// A repository without a working tree.
-pub(crate) struct Repository {
+pub struct Repository {
     store: gix::Repository,
-    pub(crate) path: PathBuf,
+    pub path: PathBuf,
 }
 
 impl Repository {
-    pub(crate) fn new(path: &Path) -> Self {
+    pub fn new(path: &Path) -> Self {
         std::fs::create_dir_all(path).unwrap();
         let store = gix::ThreadSafeRepository::init_opts(
             path,
@@ -45,7 +43,7 @@ impl Repository {
     }
 
     /// Commits exactly these files to a branch. A path can have one directory.
-    pub(crate) fn commit(&self, branch: &str, files: &[(&str, &str)]) -> ObjectId {
+    pub fn commit(&self, branch: &str, files: &[(&str, &str)]) -> ObjectId {
         let blob = |text: &str| self.store.write_blob(text).unwrap().detach();
         let (mut top, mut below) = (Vec::new(), std::collections::BTreeMap::new());
         for (path, text) in files {
@@ -76,7 +74,7 @@ impl Repository {
     }
 
     /// Creates an annotated tag.
-    pub(crate) fn tag(&self, name: &str, commit: ObjectId) {
+    pub fn tag(&self, name: &str, commit: ObjectId) {
         let tagged = self.store.tag(
             name,
             commit,

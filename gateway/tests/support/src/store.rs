@@ -3,14 +3,15 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
 };
 
 use axum::Router;
 
+use crate::wait_until;
+
 /// How the backend responds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Mood {
+pub enum Mood {
     /// Stores everything.
     #[default]
     Well,
@@ -24,15 +25,15 @@ pub(crate) enum Mood {
 
 /// A mock backend that stores items of type `T`.
 #[derive(Debug)]
-pub(crate) struct Store<T>(Arc<Mutex<Inner<T>>>);
+pub struct Store<T>(Arc<Mutex<Inner<T>>>);
 
 #[derive(Debug)]
-pub(crate) struct Inner<T> {
-    pub(crate) mood: Mood,
+pub struct Inner<T> {
+    pub mood: Mood,
     /// Items by tenant and labels, in arrival order.
-    pub(crate) taken: BTreeMap<(String, String), Vec<T>>,
+    pub taken: BTreeMap<(String, String), Vec<T>>,
     /// The status of each response, with the uncompressed size of its request.
-    pub(crate) answers: Vec<(u16, usize)>,
+    pub answers: Vec<(u16, usize)>,
 }
 
 impl<T> Clone for Store<T> {
@@ -43,7 +44,7 @@ impl<T> Clone for Store<T> {
 
 impl<T: Clone + Send + 'static> Store<T> {
     /// Starts the server and returns its address.
-    pub(crate) async fn serve(routes: Router<Self>) -> (Self, String) {
+    pub async fn serve(routes: Router<Self>) -> (Self, String) {
         let store = Self(Arc::new(Mutex::new(Inner {
             mood: Mood::Well,
             taken: BTreeMap::new(),
@@ -56,39 +57,36 @@ impl<T: Clone + Send + 'static> Store<T> {
         (store, address)
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Inner<T>> {
+    pub fn lock(&self) -> MutexGuard<'_, Inner<T>> {
         self.0.lock().unwrap()
     }
 
-    pub(crate) fn set(&self, mood: Mood) {
+    pub fn set(&self, mood: Mood) {
         self.lock().mood = mood;
     }
 
     /// A tenant's items with these labels.
-    pub(crate) fn stream(&self, tenant: &str, labels: &str) -> Vec<T> {
+    pub fn stream(&self, tenant: &str, labels: &str) -> Vec<T> {
         let key = (tenant.to_owned(), labels.to_owned());
         self.lock().taken.get(&key).cloned().unwrap_or_default()
     }
 
     /// The tenant and labels of each stream.
-    pub(crate) fn names(&self) -> Vec<(String, String)> {
+    pub fn names(&self) -> Vec<(String, String)> {
         self.lock().taken.keys().cloned().collect()
     }
 
     /// The number of responses with this status.
-    pub(crate) fn answered(&self, status: u16) -> usize {
+    pub fn answered(&self, status: u16) -> usize {
         let inner = self.lock();
         let answers = inner.answers.iter();
         answers.filter(|(found, _)| *found == status).count()
     }
 
     /// Waits until the condition holds.
-    pub(crate) async fn until(&self, is_so: impl Fn(&Self) -> bool) {
-        for _ in 0..600 {
-            if is_so(self) {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+    pub async fn until(&self, is_so: impl Fn(&Self) -> bool) {
+        if wait_until(async || is_so(self)).await {
+            return;
         }
         let inner = self.lock();
         let taken = inner.taken.iter();

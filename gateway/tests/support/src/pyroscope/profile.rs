@@ -6,7 +6,7 @@ use prost::Message;
 
 /// The fields of a pprof profile that the tests use.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Profile {
+pub struct Profile {
     #[prost(message, repeated, tag = "1")]
     types: Vec<Kind>,
     #[prost(message, repeated, tag = "2")]
@@ -17,7 +17,7 @@ pub(crate) struct Profile {
     texts: Vec<String>,
     /// Identifies the profile in tests.
     #[prost(int64, tag = "9")]
-    pub(crate) time: i64,
+    pub time: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -46,7 +46,7 @@ struct Location {
 
 impl Profile {
     /// A profile with allocated objects and bytes at one location.
-    pub(crate) fn allocations(time: i64, objects: i64, bytes: i64) -> Self {
+    pub fn allocations(time: i64, objects: i64, bytes: i64) -> Self {
         let texts = ["", "alloc_objects", "count", "alloc_space", "bytes"];
         Self {
             types: vec![Kind { name: 1, unit: 2 }, Kind { name: 3, unit: 4 }],
@@ -61,24 +61,23 @@ impl Profile {
     }
 
     /// The values of all samples.
-    pub(crate) fn values(&self) -> Vec<i64> {
+    pub fn values(&self) -> Vec<i64> {
         let samples = self.samples.iter();
         samples.flat_map(|sample| sample.values.clone()).collect()
     }
 
     /// Whether the string table contains `text`, such as a function name.
-    #[cfg(feature = "ebpf")]
-    pub(crate) fn names(&self, text: &str) -> bool {
+    pub fn names(&self, text: &str) -> bool {
         self.texts.iter().any(|known| known == text)
     }
 
     /// Encodes the profile with gzip, as Go's runtime does.
-    pub(crate) fn packed(&self) -> Vec<u8> {
+    pub fn packed(&self) -> Vec<u8> {
         gzip(&self.encode_to_vec())
     }
 }
 
-pub(crate) fn gzip(plain: &[u8]) -> Vec<u8> {
+pub fn gzip(plain: &[u8]) -> Vec<u8> {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(plain).unwrap();
     gzip.finish().unwrap()

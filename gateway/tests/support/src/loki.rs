@@ -11,37 +11,37 @@ use axum::{
     routing::post,
 };
 
-pub(crate) use crate::store::Mood;
+pub use crate::store::Mood;
 use crate::store::{Inner, Store};
 
 /// A received entry: timestamp, line and structured metadata.
-pub(crate) type Arrived = (i64, String, Vec<(String, String)>);
+pub type Arrived = (i64, String, Vec<(String, String)>);
 
 /// A mock Loki. When strict, it rejects lines that contain "poison" and stores the rest, like the
 /// real one.
-pub(crate) type Loki = Store<Arrived>;
+pub type Loki = Store<Arrived>;
 
 impl Loki {
     /// Starts the server and returns its address.
-    pub(crate) async fn start() -> (Self, String) {
+    pub async fn start() -> (Self, String) {
         Self::serve(Router::new().route("/loki/api/v1/push", post(Self::push))).await
     }
 
     /// The number of distinct lines in all streams.
-    pub(crate) fn lines(&self) -> usize {
+    pub fn lines(&self) -> usize {
         let different = |lines: &Vec<Arrived>| lines.iter().collect::<BTreeSet<_>>().len();
         self.lock().taken.values().map(different).sum()
     }
 
     /// The uncompressed size of the largest request.
-    pub(crate) fn largest(&self) -> usize {
+    pub fn largest(&self) -> usize {
         let inner = self.lock();
         let bytes = inner.answers.iter().map(|(_, bytes)| *bytes);
         bytes.max().unwrap_or_default()
     }
 
     /// Waits for this many distinct lines.
-    pub(crate) async fn until_lines(&self, count: usize) {
+    pub async fn until_lines(&self, count: usize) {
         self.until(|loki| loki.lines() >= count).await;
     }
 

@@ -1,5 +1,7 @@
 //! A mock Pyroscope that decodes requests and has configurable responses.
 
+mod profile;
+
 use std::io::Read;
 
 use axum::{
@@ -12,15 +14,16 @@ use axum::{
 };
 use prost::Message;
 
-pub(crate) use crate::store::Mood;
-use crate::{profile::Profile, store::Store};
+pub use crate::store::Mood;
+use crate::store::Store;
+pub use profile::{Profile, gzip};
 
 /// A body that is invalid in every `/ingest` format.
-pub(crate) const BAD: &[u8] = b"bad";
+pub const BAD: &[u8] = b"bad";
 
 /// A received profile.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Arrived {
+pub enum Arrived {
     Pushed(Profile),
     /// The query without the name and times, the content type, and the body.
     Ingested(String, String, Vec<u8>),
@@ -28,11 +31,11 @@ pub(crate) enum Arrived {
 
 /// A mock Pyroscope. When down, it returns 503 for pushes and 422 for `/ingest`, like the real one.
 /// When strict, it rejects negative timestamps as too old, and fails on [`BAD`].
-pub(crate) type Pyroscope = Store<Arrived>;
+pub type Pyroscope = Store<Arrived>;
 
 impl Pyroscope {
     /// Starts the server and returns its address.
-    pub(crate) async fn start() -> (Self, String) {
+    pub async fn start() -> (Self, String) {
         let routes = Router::new()
             .route("/push.v1.PusherService/Push", post(Self::push))
             .route("/ingest", post(Self::ingest));
@@ -40,7 +43,7 @@ impl Pyroscope {
     }
 
     /// The distinct timestamps of the profiles with these labels.
-    pub(crate) fn times(&self, labels: &str) -> Vec<i64> {
+    pub fn times(&self, labels: &str) -> Vec<i64> {
         let pushed = self
             .stream("", labels)
             .into_iter()
@@ -55,7 +58,7 @@ impl Pyroscope {
     }
 
     /// The number of profiles received, including duplicates.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.lock().taken.values().map(Vec::len).sum()
     }
 

@@ -1,0 +1,47 @@
+//! Waits for conditions.
+
+use std::{panic::Location, time::Duration};
+
+use tokio::time::{Instant, sleep};
+
+/// A generous timeout for any operation.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The polling interval.
+const INTERVAL: Duration = Duration::from_millis(25);
+
+/// Polls a condition and returns whether it became true before the timeout. It polls more often at
+/// first, when most conditions become true.
+pub async fn wait_until(mut condition: impl AsyncFnMut() -> bool) -> bool {
+    let start = Instant::now();
+    while !condition().await {
+        if start.elapsed() > TIMEOUT {
+            return false;
+        }
+        sleep((start.elapsed() / 4).clamp(INTERVAL / 10, INTERVAL * 4)).await;
+    }
+    true
+}
+
+/// Waits until a condition is true.
+///
+/// # Panics
+/// Panics with the caller's location on timeout.
+#[track_caller]
+pub fn eventually(condition: impl AsyncFnMut() -> bool) -> impl Future<Output = ()> {
+    let caller = Location::caller();
+    async move {
+        assert!(
+            wait_until(condition).await,
+            "not within {TIMEOUT:?}: {caller}"
+        )
+    }
+}
+
+/// Like [`eventually`], but the panic message describes the condition.
+pub async fn until(description: &str, condition: impl AsyncFnMut() -> bool) {
+    assert!(
+        wait_until(condition).await,
+        "timed out waiting until {description}"
+    );
+}
