@@ -1,7 +1,5 @@
 //! Checks that `docs/reference` is up to date, and that the monitoring page lists all metrics.
 
-#![cfg(test)]
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,

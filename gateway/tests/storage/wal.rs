@@ -1,8 +1,6 @@
 //! WAL operations in the `corten` binary: deduplication, kills and the offline `corten wal`
 //! commands.
 
-#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
-
 use std::{
     fs::{self, File},
     net::SocketAddr,

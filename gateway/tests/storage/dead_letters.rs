@@ -1,7 +1,5 @@
 //! Dead letters and paused destinations, through metrics, the admin API and the command line.
 
-#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
-
 use std::{
     path::Path,
     sync::{

@@ -129,8 +129,8 @@ fn modules_depend_only_on_lower_layers() {
 #[test]
 fn every_module_has_its_layer() {
     let libraries = [
-        include_str!("../src/lib.rs"),
-        include_str!("../engine/src/lib.rs"),
+        include_str!("../../src/lib.rs"),
+        include_str!("../../engine/src/lib.rs"),
     ];
     let modules = libraries
         .iter()

@@ -1,7 +1,5 @@
 //! `corten test`: the examples and the manual's tests pass, and failures are explained.
 
-#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
-
 use std::{
     fs,
     io::Write,

@@ -1,7 +1,5 @@
 //! Fair shares, shutdown and the queue commands, tested on the binary with default settings.
 
-#![expect(clippy::unwrap_used, reason = "test helpers")]
-
 use std::{net::SocketAddr, path::Path};
 
 use http::Method;

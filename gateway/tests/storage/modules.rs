@@ -1,8 +1,6 @@
 //! Modules in the `corten` binary: the admin API lists their components, and their queues survive
 //! restarts.
 
-#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
-
 use std::{
     io::{BufRead, BufReader, Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},

@@ -1,7 +1,5 @@
 //! Checks the manual: links and anchors resolve, example configurations are valid, and each alert has a runbook.
 
-#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,

@@ -1,8 +1,6 @@
 //! Runs data through converted configurations and compares it with the source program's documented
 //! behaviour.
 
-#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
-
 use std::fs;
 
 use test_support::{capture, corten};

@@ -1,0 +1,8 @@
+//! Tests of `corten convert`, `corten test` and `corten validate`.
+
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
+
+mod convert;
+mod convert_behaviour;
+mod testing;
+mod validate;

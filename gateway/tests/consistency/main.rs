@@ -1,0 +1,8 @@
+//! Checks that the documentation and the module structure match the code.
+
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
+
+mod docs;
+mod durability;
+mod layering;
+mod reference;

@@ -1,0 +1,8 @@
+//! Tests of queues, dead letters and the WAL in the `corten` binary.
+
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
+
+mod dead_letters;
+mod modules;
+mod queues;
+mod wal;
