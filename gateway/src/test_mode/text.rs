@@ -87,7 +87,7 @@ pub(crate) fn payloads(family: Family, texts: &[String]) -> Result<Vec<Payload>,
                     },
                 }),
                 _ => Err(format!(
-                    "a profile is written as its labels, such as {{service_name=\"a\"}}, and not as {text}"
+                    "expected a profile's labels, such as {{service_name=\"a\"}}, got {text}"
                 )),
             });
             let profiles = profiles.collect::<Result<_, _>>()?;

@@ -54,7 +54,7 @@ async fn load_and_component_metrics_use_alloy_names() {
     };
     assert!(since(&metrics) > 1.6e9);
 
-    gateway.load("nonsense \"x\" { }").await.unwrap_err();
+    gateway.load("bogus \"x\" { }").await.unwrap_err();
     let (_, metrics) = gateway.get("/metrics", &[]).await;
     for (begins, value) in [
         ("corten_config_last_load_successful", "0.0"),

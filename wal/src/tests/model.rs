@@ -272,7 +272,7 @@ impl History {
         );
         assert!(
             expected.last.is_none_or(|last| last < found),
-            "{found} came twice"
+            "{found} was delivered twice"
         );
         expected.last = Some(found);
         expected.open.push((found, entry));

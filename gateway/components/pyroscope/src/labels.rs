@@ -88,7 +88,7 @@ pub(super) fn shown(labels: &Labels, external: &Labels) -> Labels {
 /// A message that describes the invalid name.
 pub(super) fn check(labels: &Labels) -> Result<(), String> {
     if labels.is_empty() {
-        return Err("the profile has no labels, and so no service".to_owned());
+        return Err("the profile has no labels; a service name is required".to_owned());
     }
     for (name, _) in labels.iter() {
         if name.is_empty() || !name.chars().all(is_label) {

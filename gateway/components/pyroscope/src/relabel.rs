@@ -99,11 +99,11 @@ impl Processor for Relabel {
             ),
             written: metric(
                 "pyroscope_relabel_profiles_written",
-                "Profiles that were kept",
+                "Number of profiles forwarded after relabeling",
             ),
             dropped: metric(
                 "pyroscope_relabel_profiles_dropped",
-                "Profiles that were dropped",
+                "Number of profiles dropped by relabeling",
             ),
             known: gauge(
                 ctx,

@@ -569,7 +569,7 @@ mod tests {
             (400, "text/html", PAGE, "pause"),
             (422, "text/html; charset=utf-8", PAGE, "pause"),
             (400, "text/plain", GO, "pause"),
-            (400, "text/plain", "<html> is no label", "invalid"),
+            (400, "text/plain", "<html> is an invalid label", "invalid"),
             (413, "text/html", PAGE, "too large"),
             (429, "text/html", PAGE, "retry"),
             (503, "text/html", PAGE, "retry"),

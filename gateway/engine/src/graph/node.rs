@@ -127,7 +127,7 @@ impl PlannedNode {
         for (span, name) in syntax::variables(&self.block.body) {
             if Elsewhere.variable(&name).is_none() {
                 let message = format!("the variable {name} is not set on this machine");
-                let note = "note: what depends on its value is not checked here";
+                let note = "note: values that depend on it are not checked here";
                 diagnostics.push(Diagnostic::warning(&self.source, span, message).with_note(note));
             }
         }

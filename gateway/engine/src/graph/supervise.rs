@@ -129,7 +129,7 @@ async fn supervise(
         let reason = match ended {
             Ok(Ok(())) => {
                 begun.send_replace(Start::Done);
-                return health.running(Health::new(HealthState::Exited, "component ended"));
+                return health.running(Health::new(HealthState::Exited, "component exited"));
             }
             Ok(Err(error)) => error.to_string(),
             Err(panic) => format!("component panicked: {}", panic_text(&*panic)),

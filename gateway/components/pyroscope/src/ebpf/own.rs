@@ -32,10 +32,10 @@ pub fn profile(duration: Duration, is_wanted: impl Fn() -> bool) -> Result<Vec<u
     let (begun, taken_at) = (Instant::now(), clock::nanoseconds());
     let mut profiler = Profiler::start_own(RATE).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => format!(
-            "this process may not sample itself: {error}. Set the sysctl kernel.perf_event_paranoid to 2 or less, or give \
+            "permission denied to profile this process: {error}. Set the sysctl kernel.perf_event_paranoid to 2 or less, or give \
              it the capability PERFMON; in a container the seccomp profile has to allow perf_event_open"
         ),
-        _ => format!("this process cannot sample itself: {error}. The kernel must support perf events"),
+        _ => format!("failed to profile this process: {error}. The kernel must support perf events"),
     })?;
     let (pause, own) = (profiler.pause(), process::id());
     while begun.elapsed() < duration && is_wanted() {

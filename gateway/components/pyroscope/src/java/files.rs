@@ -29,7 +29,9 @@ pub(super) fn lend(pid: u32, library: &Path) -> Result<Option<String>, String> {
     if has_our_root(pid)? {
         return Ok(None);
     }
-    let failed = |error: std::io::Error| format!("cannot give process {pid} the library: {error}");
+    let failed = |error: std::io::Error| {
+        format!("failed to copy the profiler library for process {pid}: {error}")
+    };
     let content = fs::read(library).map_err(failed)?;
     let digest: String = Sha256::digest(&content)[..8]
         .iter()

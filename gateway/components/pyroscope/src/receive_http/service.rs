@@ -133,7 +133,7 @@ impl Service {
             push::read(form, codec, depth, &body, share, &memory)
         });
         let not_read = |error| {
-            let message = format!("the push request was not read: {error}");
+            let message = format!("failed to read the push request: {error}");
             Refusal::unavailable("not_read", message)
         };
         read.await.map_err(not_read)?
@@ -148,7 +148,7 @@ impl Service {
             Ok(labels)
         });
         let labels = named.map_err(|why| {
-            let message = format!("the parameter name cannot be used: {why}");
+            let message = format!("invalid name parameter: {why}");
             Refusal::invalid("invalid_labels", message)
         })?;
         let content_type = head.headers.get(CONTENT_TYPE);

@@ -59,26 +59,27 @@ impl WriteMetrics {
         Self {
             sent: Amount {
                 bytes: counter("pyroscope_write_sent_bytes", "Bytes sent to Pyroscope"),
-                profiles: counter("pyroscope_write_sent_profiles", "Number of profiles accepted by Pyroscope"),
+                profiles: counter(
+                    "pyroscope_write_sent_profiles",
+                    "Number of profiles accepted by Pyroscope",
+                ),
             },
             dropped: Amount {
                 bytes: counter(
                     "pyroscope_write_dropped_bytes",
-                    "Bytes of profiles that will never be sent",
+                    "Number of bytes of profiles that were dropped or dead-lettered",
                 ),
                 profiles: counter(
                     "pyroscope_write_dropped_profiles",
-                    "Profiles that will never be sent",
+                    "Number of profiles that were dropped or dead-lettered",
                 ),
             },
-            retries: counter(
-                "pyroscope_write_retries",
-                "Number of retried requests",
-            ),
+            retries: counter("pyroscope_write_retries", "Number of retried requests"),
             latency: metrics.histograms(
                 "pyroscope_write_latency",
-                "How long requests took (push_downstream, ingest_downstream), and how long it was from \
-                 the acceptance of a profile until Pyroscope had it (push_endpoint, ingest_endpoint)",
+                "Duration of requests (push_downstream, ingest_downstream), and time from \
+                 accepting a profile until Pyroscope accepted it (push_endpoint, \
+                 ingest_endpoint)",
                 times,
             ),
             labels,

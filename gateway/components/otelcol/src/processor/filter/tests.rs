@@ -90,7 +90,7 @@ fn deprecated_and_current_blocks_are_equivalent() {
         let left = left(text, Signal::Traces, &traces());
         assert_eq!(names(left.as_ref(), "name"), expected, "{text}");
     }
-    let nothing = "traces { span = [`name == \"nobody\"`] }";
+    let nothing = "traces { span = [`name == \"unmatched\"`] }";
     assert_eq!(left(nothing, Signal::Traces, &traces()), None);
 }
 

@@ -80,7 +80,7 @@ fn invalid_arguments_are_rejected() {
     let operators = "operators = [{ type = \"time_parser\", parse_from = \"timestamp\" }]";
     for (text, words) in [
         (operators, "'parse_from' unrecognized prefix"),
-        ("operators = [{ type = \"nonsense\" }]", "operator 1"),
+        ("operators = [{ type = \"bogus\" }]", "operator 1"),
         ("max_concurrent_files = 0", "max_concurrent_files"),
         ("max_batches = -3", "max_batches"),
         ("encoding = \"webdings\"", "unsupported encoding 'webdings'"),

@@ -302,7 +302,7 @@ mod tests {
             line(
                 "2020-12-20 10:30:00 PST",
                 "linus@app",
-                "ERROR:  of a zone that nobody knows",
+                "ERROR:  with an unknown time zone",
             ),
             "\tERROR:  goes on".to_owned(),
             "2026-12-20 10:30:00.123 UTC [77] ERROR:  another prefix".to_owned(),

@@ -102,7 +102,7 @@ pub(super) fn duration(name: &str, text: &str) -> Result<(), String> {
     });
     if !DURATION.as_ref().is_some_and(|form| form.is_match(text)) {
         return Err(format!(
-            "{name} is {text:?}, expected a time such as 30s or 1h5m"
+            "{name} is {text:?}, expected a duration such as 30s or 1h5m"
         ));
     }
     if name == "groupWait" || text.contains(|digit| ('1'..='9').contains(&digit)) {
@@ -127,7 +127,7 @@ pub(super) fn times(start: &str, end: &str) -> Result<(), String> {
     match (minute(start), minute(end)) {
         (Some(start), Some(end)) if start < end => Ok(()),
         _ => Err(format!(
-            "times go from {start:?} to {end:?}, expected a time of the day such as 09:00 and a later one"
+            "invalid times from {start:?} to {end:?}: expected times of day such as 09:00, with the end after the start"
         )),
     }
 }
@@ -141,7 +141,7 @@ pub(super) fn days(start: i32, end: i32) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!(
-            "daysOfMonth go from {start} to {end}, expected a day and the same or a later one"
+            "invalid daysOfMonth from {start} to {end}: expected days of the month in ascending order"
         ))
     }
 }
