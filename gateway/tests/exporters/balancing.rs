@@ -126,7 +126,7 @@ async fn traces_stay_together_and_move_from_removed_backend() {
     let (still, two) = (spans(&one), spans(&two));
     assert!(still.is_superset(&ones) && two.is_superset(&twos) && still.is_disjoint(&two));
     // Records are acknowledged in the queue shortly after they arrive.
-    let mut queues = Vec::new();
+    let mut queues: Vec<String> = Vec::new();
     let two_empty_queues = async || {
         let (_, metrics) = gateway.get("/metrics").await.unwrap();
         let lines = metrics

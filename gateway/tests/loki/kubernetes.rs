@@ -9,7 +9,6 @@ use test_support::{
     ReceiverGateway, free_port,
     kubernetes::{Api, Instead, gone},
     loki::Loki,
-    wait_until,
 };
 
 const POD: &str = "/api/v1/namespaces/shop/pods/web";
@@ -122,7 +121,12 @@ async fn pod_lines_are_read_once_across_failures() {
         api.stop().await;
         write(&api, 10, &format!("while it fails {number}"));
         api.restart().await;
-        wait_until(async || api.asked(false).len() > asked + 1).await;
+        for _ in 0..600 {
+            if api.asked(false).len() > asked + 1 {
+                break;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
         assert!(
             api.asked(false).len() > asked,
             "the request was not retried"
