@@ -381,9 +381,10 @@ mod tests {
                 (false, short, SAFE_DATAGRAM_BYTES_MAX),
                 (true, long, DATAGRAM_BYTES_MAX),
             ] {
-                let datagrams = match is_long {
-                    true => encryptor.seal_long(&keys, NOW, &message),
-                    false => encryptor.seal(&keys, NOW, &message),
+                let datagrams = if is_long {
+                    encryptor.seal_long(&keys, NOW, &message)
+                } else {
+                    encryptor.seal(&keys, NOW, &message)
                 };
                 let datagrams = datagrams.unwrap();
                 assert!(datagrams.iter().all(|one| one.len() <= datagram_max));

@@ -85,13 +85,14 @@ impl MessageSplitter {
             texts.push(String::from_utf8_lossy(&text[..text.len() - mark.len()]).into_owned());
             from = 0;
         }
-        match self.buffer.len() > TEXT_BYTES_MAX {
-            true => Err(
+        if self.buffer.len() > TEXT_BYTES_MAX {
+            Err(
                 "the response has no message delimiter; check that --server is a Corten admin \
                  server"
                     .to_owned(),
-            ),
-            false => Ok(texts),
+            )
+        } else {
+            Ok(texts)
         }
     }
 }

@@ -62,13 +62,12 @@ pub(super) struct Suggestion {
 
 impl Suggestion {
     fn item(self, range: lsp_types::Range, snippets: bool) -> CompletionItem {
-        let (new_text, format) = match snippets {
-            true => (self.text, InsertTextFormat::SNIPPET),
+        let (new_text, format) = if snippets {
+            (self.text, InsertTextFormat::SNIPPET)
+        } else {
             // Without snippet support, truncate the text at the first placeholder.
-            false => {
-                let plain = self.text.split(['$', '{']).next().unwrap_or_default();
-                (plain.to_owned(), InsertTextFormat::PLAIN_TEXT)
-            }
+            let plain = self.text.split(['$', '{']).next().unwrap_or_default();
+            (plain.to_owned(), InsertTextFormat::PLAIN_TEXT)
         };
         let kind = MarkupKind::Markdown;
         CompletionItem {

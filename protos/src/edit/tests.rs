@@ -100,10 +100,9 @@ proptest! {
     fn log_record_edits_match_decoded(mut request in arbitrary::logs(), plan in plan()) {
         let body = request.encode_to_vec();
         let after = edited(Signal::Logs, &body, |resource| resource.each(&mut |scope| {
-            scope.each(&mut |record| match plan.drops(LogRecord::new(record.bytes()).time_unix_nano()) {
-                true => record.remove(),
-                false => record.attributes(|list| plan.change(list)),
-            });
+            scope.each(&mut |record| if plan.drops(LogRecord::new(record.bytes()).time_unix_nano()) {
+record.remove()} else {
+record.attributes(|list| plan.change(list))});
         }));
         retain(&mut request.resource_logs, |resource| retain(&mut resource.scope_logs, |scope| {
             retain(&mut scope.log_records, |record| {

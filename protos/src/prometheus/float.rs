@@ -27,12 +27,12 @@ pub fn parse_float(text: &[u8]) -> Option<f64> {
     }
     let word = text.trim_start_matches(['+', '-']);
     let is_word = word.starts_with(|first: char| first.is_ascii_alphabetic());
-    match is_word {
-        true if value.is_nan() => {
-            (word.len() == text.len()).then_some(f64::from_bits(super::NORMAL_NAN))
-        }
-        true => Some(value),
-        false => None,
+    if !is_word {
+        None
+    } else if value.is_nan() {
+        (word.len() == text.len()).then_some(f64::from_bits(super::NORMAL_NAN))
+    } else {
+        Some(value)
     }
 }
 

@@ -27,10 +27,11 @@ pub fn select(body: &[u8], wanted: impl Fn(u64) -> bool) -> Vec<u8> {
         let start = item;
         item += items_of(series);
         let found = (start..item).filter(|item| wanted(*item)).count() as u64;
-        let is_wanted = match item > start {
-            true => found > 0,
+        let is_wanted = if item > start {
+            found > 0
+        } else {
             // An exemplar-only series follows the preceding item.
-            false => wanted(start.saturating_sub(1)),
+            wanted(start.saturating_sub(1))
         };
         if has_metadata {
             let families = if is_wanted { &mut names } else { &mut others };

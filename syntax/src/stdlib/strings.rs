@@ -93,13 +93,14 @@ fn split(arguments: &Arguments<'_>) -> Call {
 
 /// Checks the budget before a string of this length is allocated.
 fn check_budget(arguments: &Arguments<'_>, length: usize) -> Result<(), FunctionError> {
-    match length > arguments.budget().text_left() {
+    if length > arguments.budget().text_left() {
         // Charging the budget fails with the limit's error message.
-        true => arguments
+        arguments
             .budget()
             .take_text(length)
-            .map_err(FunctionError::from),
-        false => Ok(()),
+            .map_err(FunctionError::from)
+    } else {
+        Ok(())
     }
 }
 

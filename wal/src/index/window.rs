@@ -151,13 +151,12 @@ impl Window {
             return None;
         }
         let (delivered, dropped) = outcome.split(slot.counts.items);
-        let bytes = match dropped.is_empty() {
-            true => slot.counts.bytes,
+        let bytes = if dropped.is_empty() {
+            slot.counts.bytes
+        } else {
             // Assume that all items of a record have the same size.
-            false => {
-                let part = delivered as f64 / slot.counts.items.max(1) as f64;
-                (slot.counts.bytes as f64 * part) as u64
-            }
+            let part = delivered as f64 / slot.counts.items.max(1) as f64;
+            (slot.counts.bytes as f64 * part) as u64
         };
         let settled = Acknowledged {
             delivered,

@@ -59,12 +59,11 @@ impl Arguments {
         if !self.target_to_metric_match.is_empty() || !self.target_match_label.is_empty() {
             return Ok(());
         }
-        Err(match self.metrics_match_label.is_empty() {
-            true => {
-                "at least one match mechanism must be specified: set target_match_label or \
+        Err(if self.metrics_match_label.is_empty() {
+            "at least one match mechanism must be specified: set target_match_label or \
                      target_to_metric_match"
-            }
-            false => "target_match_label must be set when using legacy match fields",
+        } else {
+            "target_match_label must be set when using legacy match fields"
         }
         .to_owned())
     }

@@ -27,9 +27,10 @@ pub(super) struct Attempt(Option<Failures>);
 impl Failures {
     /// Records a response.
     pub(super) fn count(&self, is_failure: bool) {
-        match is_failure {
-            true => _ = self.0.fetch_add(1, Ordering::Relaxed),
-            false => self.0.store(0, Ordering::Relaxed),
+        if is_failure {
+            _ = self.0.fetch_add(1, Ordering::Relaxed)
+        } else {
+            self.0.store(0, Ordering::Relaxed)
         }
     }
 

@@ -89,10 +89,11 @@ impl LargeFrames {
         if length <= self.usual || length > FRAME_MAX || self.has_permit() {
             return header;
         }
-        match kind == TYPE_DATA && flags & FLAG_PADDED == 0 {
-            true => self.cut(header),
+        if kind == TYPE_DATA && flags & FLAG_PADDED == 0 {
+            self.cut(header)
+        } else {
             // No known client sends such a frame. h2 closes the connection with FRAME_SIZE_ERROR.
-            false => with_length(header, FRAME_MAX + 1),
+            with_length(header, FRAME_MAX + 1)
         }
     }
 

@@ -342,14 +342,15 @@ fn check_template(argument: &'static str, template: &str) -> Result<(), RuleErro
         at = start + length + usize::from(is_braced);
         is_good = length > 0 && (!is_braced || bytes.get(at - 1) == Some(&b'}'));
     }
-    match is_good {
-        true => Ok(()),
-        false => Err(RuleError {
+    if is_good {
+        Ok(())
+    } else {
+        Err(RuleError {
             argument,
             message: format!(
                 "is {template:?}, which cannot produce a valid label name; use letters, \
                  digits, underscores and groups like $1 or ${{1}}"
             ),
-        }),
+        })
     }
 }

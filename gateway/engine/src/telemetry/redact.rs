@@ -48,9 +48,10 @@ const HARMLESS_HEADERS: [&str; 14] = [
 
 /// Hides passwords and credential parameters in the URLs in a string.
 pub fn text(text: &str) -> Cow<'_, str> {
-    match text.contains("://") {
-        true => Cow::Owned(without_parameters(&without_passwords(text))),
-        false => Cow::Borrowed(text),
+    if text.contains("://") {
+        Cow::Owned(without_parameters(&without_passwords(text)))
+    } else {
+        Cow::Borrowed(text)
     }
 }
 

@@ -289,9 +289,10 @@ impl<'a> Record<'a> {
             let parts = self.parts.iter().filter(|part| part.number == number);
             let contents = parts.filter_map(|part| {
                 let bytes = content(self.raw(part))?;
-                Some(match part.is_new {
-                    true => Cow::Owned(bytes.to_vec()),
-                    false => part_of(&self.source, bytes),
+                Some(if part.is_new {
+                    Cow::Owned(bytes.to_vec())
+                } else {
+                    part_of(&self.source, bytes)
                 })
             });
             contents.collect()
@@ -565,24 +566,21 @@ impl<'a> Record<'a> {
 
     /// Appends the fields whose numbers satisfy `range` to `out`.
     pub(crate) fn encode(&self, out: &mut Vec<u8>, range: impl Fn(u32) -> bool) {
-        match self.is_apart {
-            true => {
-                // Copy adjacent fields in one operation.
-                let mut run = (false, Extent::default());
-                for part in self.parts.iter().filter(|part| range(part.number)) {
-                    if part.is_new == run.0 && part.raw.start == run.1.end {
-                        run.1.end = part.raw.end;
-                        continue;
-                    }
-                    out.extend_from_slice(run.1.of(self.buffer(run.0)));
-                    run = (part.is_new, part.raw);
+        if self.is_apart {
+            // Copy adjacent fields in one operation.
+            let mut run = (false, Extent::default());
+            for part in self.parts.iter().filter(|part| range(part.number)) {
+                if part.is_new == run.0 && part.raw.start == run.1.end {
+                    run.1.end = part.raw.end;
+                    continue;
                 }
                 out.extend_from_slice(run.1.of(self.buffer(run.0)));
+                run = (part.is_new, part.raw);
             }
-            false => {
-                for field in self.fields().filter(|field| range(field.number)) {
-                    out.extend_from_slice(field.raw);
-                }
+            out.extend_from_slice(run.1.of(self.buffer(run.0)));
+        } else {
+            for field in self.fields().filter(|field| range(field.number)) {
+                out.extend_from_slice(field.raw);
             }
         }
     }

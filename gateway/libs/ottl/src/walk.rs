@@ -123,13 +123,13 @@ impl<'a> Walk<'a, '_> {
             let Some(part) = field.value.bytes() else {
                 continue;
             };
-            let outcome = match goes_on {
-                true if is_resource => self.group(Level::Scope, field.raw, part)?,
-                true => self.item(Some(field.raw), Cow::Borrowed(part))?,
-                false => {
-                    self.output.keep(field.raw);
-                    Outcome::Same
-                }
+            let outcome = if !goes_on {
+                self.output.keep(field.raw);
+                Outcome::Same
+            } else if is_resource {
+                self.group(Level::Scope, field.raw, part)?
+            } else {
+                self.item(Some(field.raw), Cow::Borrowed(part))?
             };
             is_changed |= outcome != Outcome::Same;
             left += usize::from(outcome != Outcome::Gone);

@@ -122,32 +122,30 @@ impl<D: Disk> Tailer<D> {
     ) -> bool {
         let around = recognise(&mut text, &stat, &place);
         let is_same = around.is_some() && is_file_of(&stat, &place);
-        let old = match is_same {
+        let old = if !is_same {
+            let renamed = self.renamed(&place, now).map(|mut part| {
+                // It may also have been truncated before the rename, with its old contents in a
+                // copy.
+                let times = place.time + 1..=part.stat.modified;
+                let copy = if place.is_weak() {
+                    self.copy_of_old(&place, times, &mut part.text, now)
+                } else {
+                    None
+                };
+                copy.unwrap_or(part)
+            });
+            let times = place.time..=u64::MAX;
+            renamed.or_else(|| match &around {
+                Some(_) if !place.is_weak() => None,
+                Some(_) => self.copy_of_old(&place, times, &mut text, now),
+                None => self.copy(&place, times, now),
+            })
+        } else if place.is_weak() && stat.modified != place.time {
             // The file may have been truncated, with its old contents in a copy.
-            true if place.is_weak() && stat.modified != place.time => {
-                let times = place.time + 1..=stat.modified;
-                self.copy_of_old(&place, times, &mut text, now)
-            }
-            true => None,
-            false => {
-                let renamed = self.renamed(&place, now).map(|mut part| {
-                    // It may also have been truncated before the rename, with its old contents in a
-                    // copy.
-                    let times = place.time + 1..=part.stat.modified;
-                    let copy = if place.is_weak() {
-                        self.copy_of_old(&place, times, &mut part.text, now)
-                    } else {
-                        None
-                    };
-                    copy.unwrap_or(part)
-                });
-                let times = place.time..=u64::MAX;
-                renamed.or_else(|| match &around {
-                    Some(_) if !place.is_weak() => None,
-                    Some(_) => self.copy_of_old(&place, times, &mut text, now),
-                    None => self.copy(&place, times, now),
-                })
-            }
+            let times = place.time + 1..=stat.modified;
+            self.copy_of_old(&place, times, &mut text, now)
+        } else {
+            None
         };
         if let Some(old) = old {
             self.enter(old, false);
@@ -205,11 +203,15 @@ impl<D: Disk> Tailer<D> {
         let start = read.or_else(|| {
             let born = stat.born.unwrap_or(stat.modified);
             let offset = match self.start {
-                Start::Offset { offset, before } if born < before => match text.is_compressed() {
-                    true => decompressed_offset(&mut text, offset),
-                    false if offset <= stat.size => offset,
-                    false => 0,
-                },
+                Start::Offset { offset, before } if born < before => {
+                    if text.is_compressed() {
+                        decompressed_offset(&mut text, offset)
+                    } else if offset <= stat.size {
+                        offset
+                    } else {
+                        0
+                    }
+                }
                 Start::End { before } if born < before => {
                     last_line(&mut text, &stat, default_encoding)
                 }

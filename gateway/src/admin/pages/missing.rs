@@ -278,10 +278,12 @@ fn asked(node: &NodeValues, words: &Words) -> Vec<ScrapedTarget> {
             state(node.health.state)
         },
         last: String::new(),
-        error: match is_scrape {
-            true => "skipped; the component's page shows the reason".to_owned(),
-            false if state(node.health.state) == State::Good => String::new(),
-            false => redact::text(&node.health.message).into_owned(),
+        error: if is_scrape {
+            "skipped; the component's page shows the reason".to_owned()
+        } else if state(node.health.state) == State::Good {
+            String::new()
+        } else {
+            redact::text(&node.health.message).into_owned()
         },
         node: String::new(),
     });

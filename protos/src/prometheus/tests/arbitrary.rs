@@ -80,13 +80,15 @@ pub(super) fn histogram() -> impl Strategy<Value = Histogram> {
                 delta
             });
             Histogram {
-                count: Some(match is_float {
-                    true => Count::Float(total as f64),
-                    false => Count::Int(total),
+                count: Some(if is_float {
+                    Count::Float(total as f64)
+                } else {
+                    Count::Int(total)
                 }),
-                zero_count: Some(match is_float {
-                    true => ZeroCount::Float(zero as f64),
-                    false => ZeroCount::Int(zero),
+                zero_count: Some(if is_float {
+                    ZeroCount::Float(zero as f64)
+                } else {
+                    ZeroCount::Int(zero)
                 }),
                 sum: 1.5,
                 schema,
@@ -97,9 +99,10 @@ pub(super) fn histogram() -> impl Strategy<Value = Histogram> {
                 } else {
                     deltas.collect()
                 },
-                positive_counts: match is_float {
-                    true => counts.iter().map(|count| *count as f64).collect(),
-                    false => Vec::new(),
+                positive_counts: if is_float {
+                    counts.iter().map(|count| *count as f64).collect()
+                } else {
+                    Vec::new()
                 },
                 timestamp,
                 ..Histogram::default()

@@ -66,9 +66,12 @@ fn convert(body: &[u8], options: Options) -> Converted {
 /// histograms.
 pub(super) fn show(body: &[u8]) -> String {
     let mut text = String::new();
-    let number = |value: f64| match is_stale(value) {
-        true => "stale".to_owned(),
-        false => value.to_string(),
+    let number = |value: f64| {
+        if is_stale(value) {
+            "stale".to_owned()
+        } else {
+            value.to_string()
+        }
     };
     for series in series(body) {
         write!(text, "{}", series.labels()).unwrap();

@@ -193,12 +193,13 @@ fn full(tag: &Tag) -> String {
 }
 
 fn within(depth: usize, line: usize) -> Result<(), String> {
-    match depth > DATA_NESTING_MAX {
-        true => Err(format!(
+    if depth > DATA_NESTING_MAX {
+        Err(format!(
             "cannot be decoded as YAML: line {line}: nested too deeply (limit: nesting, \
              {DATA_NESTING_MAX} levels)"
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

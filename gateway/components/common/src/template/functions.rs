@@ -75,12 +75,13 @@ pub(super) fn function(name: &str) -> Result<Function, String> {
     if let Some(row) = rows.find(|(known, ..)| *known == name) {
         return Ok(Function(row));
     }
-    Err(match UNSUPPORTED.contains(&name) {
-        true => format!(
+    Err(if UNSUPPORTED.contains(&name) {
+        format!(
             "function {name:?} is not supported: cryptographic and network functions are too \
              slow to run for every line"
-        ),
-        false => format!("function {name:?} not defined"),
+        )
+    } else {
+        format!("function {name:?} not defined")
     })
 }
 

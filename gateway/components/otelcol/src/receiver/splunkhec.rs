@@ -209,9 +209,10 @@ impl RouteHandler for Collector {
             taken.map(drop)
         } else {
             let outputs = &self.ingest.admission.outputs;
-            let first = match outputs.of(Signal::Logs).is_empty() {
-                true => Signal::Metrics,
-                false => Signal::Logs,
+            let first = if outputs.of(Signal::Logs).is_empty() {
+                Signal::Metrics
+            } else {
+                Signal::Logs
             };
             self.check_output(first)?;
             match self.ingest.receive(first, codec, head, body).await {

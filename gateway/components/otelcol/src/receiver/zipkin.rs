@@ -93,11 +93,16 @@ fn form(head: &Parts, parse_string_tags: bool) -> Form {
 
 fn format(path: &str, headers: &HeaderMap) -> Format {
     let kind = content_type(headers).unwrap_or_default();
-    match path.contains("api/v1/spans") {
-        true if kind == "application/x-thrift" => Format::V1Thrift,
-        true => Format::V1Json,
-        false if kind == "application/x-protobuf" => Format::V2Proto,
-        false => Format::V2Json,
+    if path.contains("api/v1/spans") {
+        if kind == "application/x-thrift" {
+            Format::V1Thrift
+        } else {
+            Format::V1Json
+        }
+    } else if kind == "application/x-protobuf" {
+        Format::V2Proto
+    } else {
+        Format::V2Json
     }
 }
 

@@ -207,16 +207,16 @@ impl Cluster {
             .ensure_watches(watch_context, &of(Role::EndpointSlice));
         self.ingresses
             .ensure_watches(watch_context, &of(Role::Ingress));
-        match sources.clone().any(|source| source.has_nodes) {
-            true if self.nodes.places.is_empty() => {
+        if sources.clone().any(|source| source.has_nodes) {
+            if self.nodes.places.is_empty() {
                 let (which, events) = (Selector::default(), Events::default());
                 let nodes = self
                     .nodes
                     .start(watch_context, |watches| watches.everywhere(&which, &events));
                 self.nodes.places.insert(EVERYWHERE.to_owned(), nodes);
             }
-            true => {}
-            false => self.nodes.retain(watch_context, |_| false),
+        } else {
+            self.nodes.retain(watch_context, |_| false)
         }
     }
 

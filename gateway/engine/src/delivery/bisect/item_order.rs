@@ -178,10 +178,12 @@ impl ItemOrder {
         let (one, other) = (self.run(before), self.run(item));
         if self.by_series {
             let record = |run: &Placed| self.runs[run.first as usize].record;
-            return match one.first == other.first {
-                true => SplitBoundary::Item,
-                false if record(one) == record(other) => SplitBoundary::Origin,
-                false => SplitBoundary::Record,
+            return if one.first == other.first {
+                SplitBoundary::Item
+            } else if record(one) == record(other) {
+                SplitBoundary::Origin
+            } else {
+                SplitBoundary::Record
             };
         }
         let [one_run, other_run] = [before, item].map(|item| self.runs_of[item as usize]);

@@ -96,10 +96,10 @@ impl RecentlyRejected {
         for (indexes, is_late) in refused {
             for identity in item_order.origins(indexes) {
                 counts.entry(identity).or_default().1 += 1;
-                match is_late {
-                    true if !self.known.contains_key(&identity) => drop(self.late.insert(identity)),
-                    true => {}
-                    false => drop(self.late.remove(&identity)),
+                if !is_late {
+                    drop(self.late.remove(&identity))
+                } else if !self.known.contains_key(&identity) {
+                    drop(self.late.insert(identity))
                 }
             }
         }
@@ -118,16 +118,16 @@ impl RecentlyRejected {
                 continue;
             }
             let was_known = self.known.contains_key(&identity);
-            match refused * 2 > all {
-                true if was_known || self.known.len() < SUSPECTS_MAX => {
+            if refused * 2 > all {
+                if was_known || self.known.len() < SUSPECTS_MAX {
                     let since = self.known.entry(identity).or_insert(now);
                     // The rejection is confirmed, so an expired entry is renewed.
                     if since.elapsed() >= MEMORY {
                         *since = now;
                     }
                 }
-                true => {}
-                false => drop(self.known.remove(&identity)),
+            } else {
+                drop(self.known.remove(&identity))
             }
             self.changes += u64::from(was_known != self.known.contains_key(&identity));
         }

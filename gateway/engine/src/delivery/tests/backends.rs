@@ -351,9 +351,10 @@ impl Destination for RuleBackend {
                 return Verdict::Retry { after, message };
             }
             let answer = model.take(&mut state, &items);
-            match is_lost {
-                true => Verdict::Unanswered { after, message },
-                false => model.verdict(&items, answer),
+            if is_lost {
+                Verdict::Unanswered { after, message }
+            } else {
+                model.verdict(&items, answer)
             }
         })
     }

@@ -505,9 +505,10 @@ async fn duplicate_after_a_lost_response_is_counted_as_replayed() {
         Verdict::Refused(Refused {
             reason: "invalid",
             message: words.into(),
-            fault: match words.contains("order") {
-                true => Fault::Stale,
-                false => Fault::Item,
+            fault: if words.contains("order") {
+                Fault::Stale
+            } else {
+                Fault::Item
             },
             ..Refused::default()
         })

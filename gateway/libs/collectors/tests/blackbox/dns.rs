@@ -15,10 +15,11 @@ fn answer(question: &[u8]) -> Vec<u8> {
     answer[2] |= 0x80;
     answer[3] = if knows { 0 } else { 3 };
     answer[7] = u8::from(knows);
-    let data: &[u8] = match asks_for_zone {
+    let data: &[u8] = if asks_for_zone {
         // Two pointers to the queried name, then five numbers.
-        true => b"\xc0\x0c\xc0\x0c\0\0\0\x2a\0\0\0\x01\0\0\0\x02\0\0\0\x03\0\0\0\x04",
-        false => b"\x7f\0\0\x09",
+        b"\xc0\x0c\xc0\x0c\0\0\0\x2a\0\0\0\x01\0\0\0\x02\0\0\0\x03\0\0\0\x04"
+    } else {
+        b"\x7f\0\0\x09"
     };
     if knows {
         let kind = if asks_for_zone { 6 } else { 1 };

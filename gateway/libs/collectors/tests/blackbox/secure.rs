@@ -85,11 +85,12 @@ async fn redirect_once(mut stream: TlsStream<TcpStream>) {
     let request = head(&mut stream).await;
     let host = request.split("Host: ").nth(1).unwrap_or_default();
     let port = host.split(['\r', ':']).nth(1).unwrap_or_default();
-    let answer = match request.starts_with("GET /there ") {
-        true => "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n".to_owned(),
-        false => format!(
+    let answer = if request.starts_with("GET /there ") {
+        "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n".to_owned()
+    } else {
+        format!(
             "HTTP/1.1 307 Go\r\nLocation: https://localhost:{port}/there\r\nContent-Length: 0\r\n\r\n"
-        ),
+        )
     };
     let _ = stream.write_all(answer.as_bytes()).await;
     let _ = stream.shutdown().await;

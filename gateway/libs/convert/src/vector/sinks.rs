@@ -389,9 +389,12 @@ fn keep<'a>(vector: &Vector<'a>, converter: &mut Converter, sink: &'a Entry, sta
                 }
                 [(true, path)] => found.push((target, quote(&name(path)))),
                 parts if parts.iter().any(|(field, _)| *field) => {
-                    let part = |(field, text): &(bool, String)| match field {
-                        true => format!("{{{{ .{} }}}}", name(text)),
-                        false => text.clone(),
+                    let part = |(field, text): &(bool, String)| {
+                        if *field {
+                            format!("{{{{ .{} }}}}", name(text))
+                        } else {
+                            text.clone()
+                        }
                     };
                     let text: String = parts.iter().map(part).collect();
                     // Vector omits the label if one of its fields is missing.

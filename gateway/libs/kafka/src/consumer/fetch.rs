@@ -100,16 +100,15 @@ impl<R: Reader> Session<'_, R> {
             }
         });
         let all = join_all(reads);
-        let ended = match is_complete {
-            true => all.await,
-            false => {
-                // End the round soon, to look up the partitions that have no leader.
-                let look = async {
-                    sleep(2 * BACKOFF).await;
-                    round.cancel();
-                };
-                futures::join!(all, look).0
-            }
+        let ended = if is_complete {
+            all.await
+        } else {
+            // End the round soon, to look up the partitions that have no leader.
+            let look = async {
+                sleep(2 * BACKOFF).await;
+                round.cancel();
+            };
+            futures::join!(all, look).0
         };
         ended.into_iter().collect()
     }

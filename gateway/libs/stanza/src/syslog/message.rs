@@ -226,11 +226,13 @@ impl<'t> Message<'t> {
                 return Some(found);
             }
             let (part, behind) = rest.split_once(": ")?;
-            match part.bytes().all(|byte| byte.is_ascii_digit()) {
-                true => numbers.push(part),
-                false if part.starts_with('[') => {}
-                false if name.is_empty() && !part.contains(' ') => name = part,
-                false => return None,
+            if part.bytes().all(|byte| byte.is_ascii_digit()) {
+                numbers.push(part)
+            } else if part.starts_with('[') {
+            } else if name.is_empty() && !part.contains(' ') {
+                name = part
+            } else {
+                return None;
             }
             rest = behind.trim_start_matches(' ');
         }

@@ -132,9 +132,10 @@ pub(super) async fn consul(host_env: &HostEnvironment, block: &ConsulBlock) -> D
     let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     let address = given(&block.address).or_else(|| host_env.variable("CONSUL_HTTP_ADDR"));
     let address = address.unwrap_or_else(|| "127.0.0.1:8500".to_owned());
-    let address = match address.contains("://") {
-        true => address,
-        false => format!("http://{address}"),
+    let address = if address.contains("://") {
+        address
+    } else {
+        format!("http://{address}")
     };
     let token = block.token.as_ref().and_then(|token| given(token.expose()));
     let token = token.or_else(|| host_env.variable("CONSUL_HTTP_TOKEN"));

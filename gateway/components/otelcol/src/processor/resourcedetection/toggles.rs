@@ -83,9 +83,10 @@ pub(super) struct Toggle {
 
 pub(super) fn attributes_schema<C: AttributeCatalog>() -> Schema {
     let field = |(name, is_added): &(&str, bool)| {
-        let doc = match is_added {
-            true => "Enabled by default.",
-            false => "Disabled by default.",
+        let doc = if *is_added {
+            "Enabled by default."
+        } else {
+            "Disabled by default."
         };
         Field::block::<Toggle>(name, doc, false, 0)
     };

@@ -110,9 +110,10 @@ pub fn split(text: &str, delimiter: char, is_lazy: bool) -> Result<Vec<String>, 
         }
         is_start = letter == '\n' && !is_quoted;
     }
-    match is_quoted && !is_lazy {
-        true => Err("read csv line: extraneous or missing \" in quoted-field"),
-        false => Ok(fields),
+    if is_quoted && !is_lazy {
+        Err("read csv line: extraneous or missing \" in quoted-field")
+    } else {
+        Ok(fields)
     }
 }
 

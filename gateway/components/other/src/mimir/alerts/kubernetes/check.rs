@@ -89,9 +89,10 @@ pub(super) fn matcher(name: &str, pattern: Option<&String>) -> Result<(), String
 
 pub(super) fn group_by(labels: &[String]) -> Result<(), String> {
     let distinct: BTreeSet<&str> = labels.iter().map(String::as_str).collect();
-    match distinct.len() < labels.len() || (distinct.contains("...") && labels.len() > 1) {
-        true => Err("groupBy must list each label once, or contain only \"...\"".to_owned()),
-        false => Ok(()),
+    if distinct.len() < labels.len() || (distinct.contains("...") && labels.len() > 1) {
+        Err("groupBy must list each label once, or contain only \"...\"".to_owned())
+    } else {
+        Ok(())
     }
 }
 
