@@ -11,20 +11,20 @@ use syntax::{FromValue, Value};
 
 use crate::{
     batch::{Batch, ConsumeFuture, Consumer, Signal},
-    graph::{ConsumerHandle, Definition, Engine, Fanout, Part, Port},
+    graph::{ConsumerHandle, Definition, Engine, Fanout, Port, TestRole},
     registry::VOCABULARY,
 };
 
 /// The role of this kind of component in a test.
-pub(crate) fn part(name: &str) -> Part {
+pub(crate) fn part(name: &str) -> TestRole {
     VOCABULARY
         .definition(name)
-        .map_or(Part::Stands, |definition| definition.part)
+        .map_or(TestRole::Stands, |definition| definition.part)
 }
 
 /// Whether this kind of component can be tested in isolation with literal input.
 pub(crate) fn stands_alone(definition: &Definition) -> bool {
-    definition.part == Part::Runs && Family::of(definition).is_some()
+    definition.part == TestRole::Runs && TelemetryFamily::of(definition).is_some()
 }
 
 /// Sinks for the output of a component that is tested in isolation.
@@ -44,7 +44,7 @@ pub(crate) fn sink(type_name: &str) -> Option<&'static str> {
 
 /// The kind of telemetry that a component handles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Family {
+pub(crate) enum TelemetryFamily {
     /// Streams of log lines.
     Loki,
     /// OpenTelemetry.
@@ -55,7 +55,7 @@ pub(crate) enum Family {
     Pyroscope,
 }
 
-impl Family {
+impl TelemetryFamily {
     /// The kind that a component receives or, if it receives nothing, the kind it forwards.
     pub(crate) fn of(definition: &Definition) -> Option<Self> {
         let takes = |handle: &str| {
@@ -84,12 +84,12 @@ impl Family {
 
 /// Replaces a component and forwards its input unchanged to that component's outputs.
 #[derive(Debug)]
-pub(crate) struct StandIn {
+pub(crate) struct MockComponent {
     /// In the order of [`Signal::ALL`].
     ways: Vec<Fanout>,
 }
 
-impl StandIn {
+impl MockComponent {
     /// Creates a stub for the component with this ID.
     pub(crate) async fn new(engine: &Engine, id: &str) -> Self {
         let all = engine.argument(id, &["forward_to"]).await;
@@ -105,7 +105,7 @@ impl StandIn {
     }
 }
 
-impl Consumer for StandIn {
+impl Consumer for MockComponent {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         self.ways[batch.signal() as usize].consume(batch)
     }
@@ -154,19 +154,19 @@ mod tests {
     #[test]
     fn family_is_derived_from_the_schema() {
         for (name, family) in [
-            ("loki.process", Some(Family::Loki)),
-            ("loki.source.file", Some(Family::Loki)),
-            ("otelcol.exporter.loki", Some(Family::Otlp)),
-            ("otelcol.receiver.otlp", Some(Family::Otlp)),
-            ("otelcol.receiver.loki", Some(Family::Loki)),
-            ("prometheus.scrape", Some(Family::Prometheus)),
-            ("prometheus.remote_write", Some(Family::Prometheus)),
-            ("pyroscope.relabel", Some(Family::Pyroscope)),
-            ("pyroscope.scrape", Some(Family::Pyroscope)),
+            ("loki.process", Some(TelemetryFamily::Loki)),
+            ("loki.source.file", Some(TelemetryFamily::Loki)),
+            ("otelcol.exporter.loki", Some(TelemetryFamily::Otlp)),
+            ("otelcol.receiver.otlp", Some(TelemetryFamily::Otlp)),
+            ("otelcol.receiver.loki", Some(TelemetryFamily::Loki)),
+            ("prometheus.scrape", Some(TelemetryFamily::Prometheus)),
+            ("prometheus.remote_write", Some(TelemetryFamily::Prometheus)),
+            ("pyroscope.relabel", Some(TelemetryFamily::Pyroscope)),
+            ("pyroscope.scrape", Some(TelemetryFamily::Pyroscope)),
             ("discovery.relabel", None),
         ] {
             let definition = VOCABULARY.definition(name).unwrap();
-            assert_eq!(Family::of(definition), family, "{name}");
+            assert_eq!(TelemetryFamily::of(definition), family, "{name}");
         }
     }
 }

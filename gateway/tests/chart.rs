@@ -47,9 +47,9 @@ fn template(values: &Value) -> Output {
 }
 
 /// The manifests of a rendered chart.
-struct Release(Vec<Value>);
+struct HelmRelease(Vec<Value>);
 
-impl Release {
+impl HelmRelease {
     /// Renders the chart, and checks that Kubernetes and Corten would accept the result.
     fn render(values: &Value) -> Self {
         let output = template(values);
@@ -184,7 +184,7 @@ fn defaults_create_an_authenticated_cluster() {
         String::from_utf8_lossy(&lint.stdout)
     );
 
-    let release = Release::render(&json!({}));
+    let release = HelmRelease::render(&json!({}));
     // Volumes are named after the StatefulSet, so a different name would orphan them on upgrade.
     assert_eq!(release.get("StatefulSet")["metadata"]["name"], "corten");
     assert_eq!(release.get("StatefulSet")["spec"]["replicas"], 3);
@@ -207,7 +207,7 @@ fn optional_features_render() {
     if !has_helm() {
         return;
     }
-    let release = Release::render(&json!({
+    let release = HelmRelease::render(&json!({
         "admin": {"auth": {"existingSecret": "mine"}},
         "autoscaling": {"enabled": true},
         "extraArgs": ["--memory.budget=512MiB"],
@@ -257,7 +257,7 @@ fn daemonset_keeps_a_limited_wal_on_the_host() {
     if !has_helm() {
         return;
     }
-    let release = Release::render(&json!({
+    let release = HelmRelease::render(&json!({
         "mode": "daemonset",
         "clusterKeySecret": "",
         "daemonSet": {"mountHost": true, "hostNetwork": true, "hostPID": true},
@@ -288,7 +288,7 @@ fn grace_period_covers_the_drain_timeout() {
         (json!({"drainTimeout": "1h2m30s"}), 3765),
         (json!({"drainTimeout": "1.5m500ms"}), 106),
     ] {
-        let release = Release::render(&values);
+        let release = HelmRelease::render(&values);
         assert_eq!(
             release.pod()["terminationGracePeriodSeconds"],
             seconds,
@@ -306,7 +306,7 @@ fn authentication_is_not_added_where_it_would_break_the_configuration() {
         json!({"config": "  // indented\nhttp { }\n"}),
         json!({"config": "scrape_configs: []\n", "extraArgs": ["--config.format=prometheus"]}),
     ] {
-        let release = Release::render(&values);
+        let release = HelmRelease::render(&values);
         assert_eq!(
             release.config().trim_end(),
             values["config"].as_str().unwrap().trim_end()

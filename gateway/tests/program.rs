@@ -21,7 +21,7 @@ use loadtest::{
     process::{self, Process, Ready},
 };
 use rustix::process::{Pid, Signal, kill_process};
-use test_support::{TIMEOUT, free_address, git::Repository, program};
+use test_support::{TIMEOUT, free_address, git::BareRepository, program};
 
 fn corten(arguments: &[&str], input: &str) -> Output {
     let mut child = Command::new(program())
@@ -277,7 +277,7 @@ async fn imports_module_over_ssh() {
     use std::os::unix::fs::PermissionsExt;
 
     let folder = tempfile::tempdir().unwrap();
-    let repository = Repository::new(&folder.path().join("it's a repository"));
+    let repository = BareRepository::new(&folder.path().join("it's a repository"));
     let module = "declare \"pipe\" { otelcol.exporter.debug \"d\" { } }";
     let commit = repository.commit("main", &[("lib.alloy", module)]);
     repository.tag("v1", commit);

@@ -11,11 +11,11 @@
 mod invalid;
 mod utf8;
 
-use crate::error::Reason;
-use crate::schema::Name;
+use crate::error::WireErrorKind;
+use crate::schema::MessageName;
 use crate::{Budget, Counts, Signal, WireError, check};
 
-pub use invalid::Invalid;
+pub use invalid::InvalidReason;
 pub(crate) use utf8::replace_invalid_utf8;
 
 /// The accepted part of a request.
@@ -28,7 +28,7 @@ pub struct Accepted {
     /// Number of dropped log records, data points or spans.
     pub rejected: u64,
     /// Why the first item was dropped.
-    pub reason: Option<Invalid>,
+    pub reason: Option<InvalidReason>,
 }
 
 /// Validates a client request with [`check`] and drops the items that backends would reject.
@@ -38,9 +38,9 @@ pub struct Accepted {
 pub fn accept(signal: Signal, body: &[u8], budget: &Budget) -> Result<Accepted, WireError> {
     let mut valid = None;
     let counts = match check(signal, body, budget) {
-        Err(error) if error.reason() == Reason::Utf8 => {
+        Err(error) if error.reason() == WireErrorKind::Utf8 => {
             let valid = valid.insert(body.to_vec());
-            replace_invalid_utf8(Name::request(signal), valid);
+            replace_invalid_utf8(MessageName::request(signal), valid);
             check(signal, valid, budget)?
         }
         checked => checked?,

@@ -16,11 +16,11 @@ mod table;
 mod text;
 
 use crate::budget::NESTING;
-use crate::error::{RawError, Reason};
-use crate::schema::Name;
+use crate::error::{RawError, WireErrorKind};
+use crate::schema::MessageName;
 use crate::{Budget, Counts, Signal, WireError, varint};
-use counter::Counter;
-use table::{Action, MessageTable, Scalar};
+use counter::BudgetCounter;
+use table::{MessageTable, ScalarKind, TagAction};
 
 /// Validates an encoded `ExportLogsServiceRequest`, `ExportMetricsServiceRequest` or
 /// `ExportTraceServiceRequest` and counts its contents without allocating.
@@ -29,30 +29,34 @@ use table::{Action, MessageTable, Scalar};
 /// would merge or replace it.
 ///
 /// # Errors
-/// Fails if the body is malformed or exceeds `budget` (see [`Reason::is_limit`]).
+/// Fails if the body is malformed or exceeds `budget` (see [`WireErrorKind::is_limit`]).
 pub fn check(signal: Signal, body: &[u8], budget: &Budget) -> Result<Counts, WireError> {
-    check_message(Name::request(signal), body, budget)
+    check_message(MessageName::request(signal), body, budget)
 }
 
 /// Like [`check`], for a message of type `root`.
-pub(crate) fn check_message(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, WireError> {
+pub(crate) fn check_message(
+    root: MessageName,
+    body: &[u8],
+    budget: &Budget,
+) -> Result<Counts, WireError> {
     walk(root, body, budget).map_err(|fault| WireError::locate(root, body, fault))
 }
 
 /// An enclosing message on the parser's stack.
 #[derive(Clone, Copy)]
-struct Frame {
+struct StackFrame {
     end: usize,
     shape: &'static MessageTable,
 }
 
-fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, RawError> {
+fn walk(root: MessageName, body: &[u8], budget: &Budget) -> Result<Counts, RawError> {
     let levels = budget.levels();
     let mut shape = MessageTable::of(root);
-    let mut frames = [Frame { end: 0, shape }; NESTING as usize];
+    let mut frames = [StackFrame { end: 0, shape }; NESTING as usize];
     let mut depth = 0;
     let mut window = body;
-    let mut tally = Counter::new(budget);
+    let mut tally = BudgetCounter::new(budget);
     let mut at = 0;
     loop {
         let Some(&first) = window.get(at) else {
@@ -70,28 +74,28 @@ fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, RawError> {
             shape.long_key(window, at)?
         };
         at = match action {
-            Action::Varint => number(window, at, value)?,
-            Action::Fixed64 => fixed(window, at, value, 8)?,
-            Action::Fixed32 => fixed(window, at, value, 4)?,
-            Action::Text => string(window, at, value)?,
-            Action::Bytes => delimited(window, at, value)?.1,
-            Action::Id(length) => {
+            TagAction::Varint => number(window, at, value)?,
+            TagAction::Fixed64 => fixed(window, at, value, 8)?,
+            TagAction::Fixed32 => fixed(window, at, value, 4)?,
+            TagAction::Text => string(window, at, value)?,
+            TagAction::Bytes => delimited(window, at, value)?.1,
+            TagAction::Id(length) => {
                 let (start, end) = delimited(window, at, value)?;
                 tally.id(&window[start..end], length);
                 end
             }
-            Action::OwnId(length) => {
+            TagAction::OwnId(length) => {
                 let (start, end) = delimited(window, at, value)?;
                 tally.required_id(&window[start..end], length);
                 end
             }
-            Action::OwnName => {
+            TagAction::OwnName => {
                 let (start, end) = delimited(window, at, value)?;
                 tally.required_name(start < end);
                 string(window, at, value)?
             }
-            Action::Message(name) => {
-                if name == Name::KeyValue && first < 0x80 && levels - depth >= 2 {
+            TagAction::Message(name) => {
+                if name == MessageName::KeyValue && first < 0x80 && levels - depth >= 2 {
                     let end = attributes(body, at, window.len(), &mut tally)?;
                     if end > at {
                         at = end;
@@ -102,9 +106,9 @@ fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, RawError> {
                 let inner = MessageTable::of(name);
                 tally.add(inner, at)?;
                 if depth == levels {
-                    return Err(RawError::new(at, Reason::Depth(levels as u32)));
+                    return Err(RawError::new(at, WireErrorKind::Depth(levels as u32)));
                 }
-                frames[depth] = Frame {
+                frames[depth] = StackFrame {
                     end: window.len(),
                     shape,
                 };
@@ -113,9 +117,9 @@ fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, RawError> {
                 shape = inner;
                 start
             }
-            Action::Repeated(scalar) => repeated(window, at, value, scalar, &mut tally)?,
-            Action::Unknown => skip::unknown(window, at, levels, levels - depth)?,
-            Action::Mismatch => return Err(skip::mismatch(window, at)),
+            TagAction::Repeated(scalar) => repeated(window, at, value, scalar, &mut tally)?,
+            TagAction::Unknown => skip::unknown(window, at, levels, levels - depth)?,
+            TagAction::Mismatch => return Err(skip::mismatch(window, at)),
         };
     }
 }
@@ -127,14 +131,14 @@ fn attributes(
     body: &[u8],
     mut at: usize,
     end: usize,
-    tally: &mut Counter,
+    tally: &mut BudgetCounter,
 ) -> Result<usize, RawError> {
     let key = body[at];
     while let Some(length) = attribute::plain(&body[at..], key)
         && length <= end - at
     {
-        tally.add(MessageTable::of(Name::KeyValue), at)?;
-        tally.add(MessageTable::of(Name::AnyValue), at)?;
+        tally.add(MessageTable::of(MessageName::KeyValue), at)?;
+        tally.add(MessageTable::of(MessageName::AnyValue), at)?;
         at += length;
     }
     Ok(at)
@@ -147,14 +151,14 @@ fn attributes(
 fn number(window: &[u8], at: usize, value: usize) -> Result<usize, RawError> {
     match varint::read(window, value) {
         Some((_, end)) => Ok(end),
-        None => Err(RawError::new(at, Reason::Number)),
+        None => Err(RawError::new(at, WireErrorKind::Number)),
     }
 }
 
 #[inline(always)]
 fn fixed(window: &[u8], at: usize, value: usize, width: usize) -> Result<usize, RawError> {
     if window.len() - value < width {
-        return Err(RawError::new(at, Reason::Truncated));
+        return Err(RawError::new(at, WireErrorKind::Truncated));
     }
     Ok(value + width)
 }
@@ -163,10 +167,10 @@ fn fixed(window: &[u8], at: usize, value: usize, width: usize) -> Result<usize, 
 #[inline(always)]
 fn delimited(window: &[u8], at: usize, value: usize) -> Result<(usize, usize), RawError> {
     let Some((len, start)) = varint::read(window, value) else {
-        return Err(RawError::new(at, Reason::Number));
+        return Err(RawError::new(at, WireErrorKind::Number));
     };
     if len > (window.len() - start) as u64 {
-        return Err(RawError::new(at, Reason::Truncated));
+        return Err(RawError::new(at, WireErrorKind::Truncated));
     }
     Ok((start, start + len as usize))
 }
@@ -180,7 +184,7 @@ fn string(window: &[u8], at: usize, value: usize) -> Result<usize, RawError> {
     } else {
         Err(RawError::new(
             start + text::valid_len(content),
-            Reason::Utf8,
+            WireErrorKind::Utf8,
         ))
     }
 }
@@ -190,23 +194,23 @@ fn repeated(
     window: &[u8],
     at: usize,
     value: usize,
-    scalar: Scalar,
-    tally: &mut Counter,
+    scalar: ScalarKind,
+    tally: &mut BudgetCounter,
 ) -> Result<usize, RawError> {
     match scalar {
-        Scalar::Text => {
+        ScalarKind::Text => {
             tally.add_string(at)?;
             string(window, at, value)
         }
-        Scalar::Varint => {
+        ScalarKind::Varint => {
             tally.add_numbers(1);
             number(window, at, value)
         }
-        Scalar::Fixed64 => {
+        ScalarKind::Fixed64 => {
             tally.add_numbers(1);
             fixed(window, at, value, 8)
         }
-        Scalar::PackedVarints => {
+        ScalarKind::PackedVarints => {
             let (mut next, end) = delimited(window, at, value)?;
             let run = &window[..end];
             while next < end {
@@ -215,10 +219,10 @@ fn repeated(
             }
             Ok(end)
         }
-        Scalar::PackedFixed64s => {
+        ScalarKind::PackedFixed64s => {
             let (start, end) = delimited(window, at, value)?;
             if !(end - start).is_multiple_of(8) {
-                return Err(RawError::new(at, Reason::Truncated));
+                return Err(RawError::new(at, WireErrorKind::Truncated));
             }
             tally.add_numbers((end - start) as u64 / 8);
             Ok(end)

@@ -21,7 +21,7 @@ use std::{
 use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
 
 pub use self::logs::LogOptions;
-use self::{names::translated, span::DatadogSpan, tree::Tree};
+use self::{names::translated, span::DatadogSpan, tree::ValueTree};
 use crate::{
     Budget,
     translate::{AttributeMap, ElementCounter, FormatError, RequestBuilder, ScopeId},
@@ -112,25 +112,25 @@ pub fn traces(
         Traces::Lists => {
             // A MessagePack array starts with a non-ASCII byte, unlike JSON.
             let lists = match body.first() {
-                Some(0x80..) => Tree::msgpack(body, elements)?,
+                Some(0x80..) => ValueTree::msgpack(body, elements)?,
                 _ => {
                     text = String::from_utf8_lossy(body);
-                    Tree::json(&text, &mut elements)?
+                    ValueTree::json(&text, &mut elements)?
                 }
             };
             add_lists(lists.elements(), tracer, ids, &mut spans)?;
         }
         Traces::Dictionary => {
-            let body = Tree::msgpack(body, elements)?;
+            let body = ValueTree::msgpack(body, elements)?;
             let lists = schema::resolve_strings(&body, &mut ElementCounter::new(budget))?;
             add_lists(&lists, tracer, ids, &mut spans)?;
         }
         Traces::Payload => {
-            let payload = Tree::msgpack(body, elements)?;
-            add_payload(&payload, &Tree::Null, tracer, ids, &mut spans)?;
+            let payload = ValueTree::msgpack(body, elements)?;
+            add_payload(&payload, &ValueTree::Null, tracer, ids, &mut spans)?;
         }
         Traces::Agent => {
-            let agent = Tree::protobuf(body, schema::AGENT, &mut elements)?;
+            let agent = ValueTree::protobuf(body, schema::AGENT, &mut elements)?;
             for payload in agent.get("tracer_payloads").elements() {
                 add_payload(payload, &agent, tracer, ids, &mut spans)?;
             }
@@ -144,14 +144,14 @@ pub fn traces(
 }
 
 fn add_lists(
-    lists: &[Tree<'_>],
+    lists: &[ValueTree<'_>],
     tracer: &Tracer,
     ids: &TraceIds,
     items: &mut RequestBuilder,
 ) -> Result<(), FormatError> {
     // These formats carry the environment and version only in span tags.
     let [env, version] = ["env", "version"].map(|name| {
-        let mut all = lists.iter().flat_map(Tree::elements);
+        let mut all = lists.iter().flat_map(ValueTree::elements);
         let found = all.find_map(|span| {
             let text = span.get("meta").get(name).text();
             Some(text).filter(|text| !text.is_empty())
@@ -165,7 +165,7 @@ fn add_lists(
             ("deployment.environment.name", env),
             ("service.version", version),
         ],
-        &Tree::Null,
+        &ValueTree::Null,
         tracer,
     );
     let mut target = TracerOutput {
@@ -182,8 +182,8 @@ fn add_lists(
 
 /// Adds a tracer payload, using the agent's metadata as a fallback.
 fn add_payload(
-    payload: &Tree<'_>,
-    agent: &Tree<'_>,
+    payload: &ValueTree<'_>,
+    agent: &ValueTree<'_>,
     tracer: &Tracer,
     ids: &TraceIds,
     items: &mut RequestBuilder,
@@ -223,7 +223,7 @@ fn add_payload(
 /// Builds the resource attributes shared by all spans of a tracer.
 fn resource<const N: usize>(
     known: [(&str, &str); N],
-    tags: &Tree<'_>,
+    tags: &ValueTree<'_>,
     tracer: &Tracer,
 ) -> AttributeMap {
     let mut attributes = AttributeMap::default();
@@ -263,7 +263,7 @@ impl TracerOutput<'_> {
     /// Adds spans of one trace.
     fn add<'s>(
         &mut self,
-        spans: &'s [Tree<'s>],
+        spans: &'s [ValueTree<'s>],
         priority: Option<f64>,
         items: &mut RequestBuilder,
     ) -> Result<(), FormatError> {
@@ -330,11 +330,11 @@ pub fn metrics(
     let text: Cow<'_, str>;
     let body = match format {
         Metrics::Series3 => columns::series(body, &mut elements)?,
-        Metrics::Series2Proto => Tree::protobuf(body, schema::SERIES, &mut elements)?,
-        Metrics::Sketches => Tree::protobuf(body, schema::SKETCHES, &mut elements)?,
+        Metrics::Series2Proto => ValueTree::protobuf(body, schema::SERIES, &mut elements)?,
+        Metrics::Sketches => ValueTree::protobuf(body, schema::SKETCHES, &mut elements)?,
         Metrics::Series1 | Metrics::Series2Json | Metrics::Checks => {
             text = String::from_utf8_lossy(body);
-            Tree::json(&text, &mut elements)?
+            ValueTree::json(&text, &mut elements)?
         }
     };
     match format {
@@ -369,7 +369,7 @@ pub fn metrics(
 pub fn logs(body: &[u8], options: LogOptions, budget: &Budget) -> Result<Vec<u8>, FormatError> {
     let text = String::from_utf8_lossy(body);
     let mut elements = ElementCounter::new(budget);
-    let body = Tree::json(&text, &mut elements)?;
+    let body = ValueTree::json(&text, &mut elements)?;
     let mut items = RequestBuilder::new(budget);
     for record in one_or_more(&body)? {
         logs::add(record, options, elements.clone(), &mut items)?;
@@ -378,10 +378,10 @@ pub fn logs(body: &[u8], options: LogOptions, budget: &Budget) -> Result<Vec<u8>
 }
 
 /// Returns the elements of an array, or a single object as one element.
-fn one_or_more<'t, 'a>(body: &'t Tree<'a>) -> Result<&'t [Tree<'a>], FormatError> {
+fn one_or_more<'t, 'a>(body: &'t ValueTree<'a>) -> Result<&'t [ValueTree<'a>], FormatError> {
     match body {
-        Tree::List(list) => Ok(list),
-        Tree::Map(_) => Ok(std::slice::from_ref(body)),
+        ValueTree::List(list) => Ok(list),
+        ValueTree::Map(_) => Ok(std::slice::from_ref(body)),
         _ => Err(FormatError::new(
             "expected an object or an array of objects",
         )),

@@ -13,6 +13,18 @@ pub type Brought = crate::AppliedDeltas;
 #[deprecated = "renamed to `ParseSignalError`"]
 pub type UnknownSignal = crate::ParseSignalError;
 
+/// Former name of [`InvalidReason`](crate::InvalidReason).
+#[deprecated = "renamed to `InvalidReason`"]
+pub type Invalid = crate::InvalidReason;
+
+/// Former name of [`WireErrorKind`](crate::WireErrorKind).
+#[deprecated = "renamed to `WireErrorKind`"]
+pub type Reason = crate::WireErrorKind;
+
+/// Former name of [`SentDeltas`](crate::SentDeltas).
+#[deprecated = "renamed to `SentDeltas`"]
+pub type Parts = crate::SentDeltas;
+
 pub(crate) mod from_otlp {
     #[deprecated = "renamed to `OutputLimitError`"]
     pub use crate::prometheus::from_otlp::OutputLimitError as TooLarge;

@@ -15,7 +15,7 @@ use crate::Signal;
 use crate::field::{Field, Fields};
 use crate::metric::MetricKind;
 use crate::outline::contains_leaves;
-use splice::Splice;
+use splice::SpliceBuffer;
 
 /// Depth of a message below the request, numbered as in [`outline`](crate::outline).
 type Level = usize;
@@ -39,7 +39,7 @@ pub fn edit<'a>(
     body: &'a [u8],
     mut visit: impl FnMut(&mut Message<'_, 'a>),
 ) -> Option<Vec<u8>> {
-    let mut splice = Splice::new(body);
+    let mut splice = SpliceBuffer::new(body);
     let mut list = AttributeList::default();
     let mut request = Message {
         splice: &mut splice,
@@ -60,7 +60,7 @@ pub fn edit<'a>(
 /// Reads return the original bytes. Each part can be edited once, in wire order: attributes first,
 /// then children.
 pub struct Message<'r, 'a> {
-    splice: &'r mut Splice<'a>,
+    splice: &'r mut SpliceBuffer<'a>,
     /// Buffer reused for each attribute list.
     list: &'r mut AttributeList<'a>,
     signal: Signal,

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::schema::{Kind, Name};
+use crate::schema::{FieldKind, MessageName};
 use crate::varint;
 
 /// Maximum number of names in a field path. Nested values could produce hundreds, and errors go to
@@ -15,7 +15,7 @@ const PATH_NAMES: usize = 6;
 /// Why a body is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Reason {
+pub enum WireErrorKind {
     /// A value extends past the end of its message.
     Truncated,
     /// A varint is unterminated or exceeds 64 bits.
@@ -36,14 +36,14 @@ pub enum Reason {
     Heap(u64),
 }
 
-impl Reason {
+impl WireErrorKind {
     /// Whether the body exceeded a limit, in which case it may be well formed.
     pub const fn is_limit(self) -> bool {
         matches!(self, Self::Depth(_) | Self::Elements(_) | Self::Heap(_))
     }
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for WireErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated => f.write_str("truncated value"),
@@ -63,12 +63,12 @@ impl fmt::Display for Reason {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RawError {
     pub(crate) at: usize,
-    pub(crate) reason: Reason,
+    pub(crate) reason: WireErrorKind,
 }
 
 impl RawError {
     #[cold]
-    pub(crate) const fn new(at: usize, reason: Reason) -> Self {
+    pub(crate) const fn new(at: usize, reason: WireErrorKind) -> Self {
         Self { at, reason }
     }
 }
@@ -76,7 +76,7 @@ impl RawError {
 /// A body that is malformed or exceeds a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WireError {
-    reason: Reason,
+    reason: WireErrorKind,
     offset: usize,
     field: String,
 }
@@ -84,7 +84,7 @@ pub struct WireError {
 impl WireError {
     /// Resolves the field path of an error in `body`, a message of type `root`.
     #[cold]
-    pub(crate) fn locate(root: Name, body: &[u8], fault: RawError) -> Self {
+    pub(crate) fn locate(root: MessageName, body: &[u8], fault: RawError) -> Self {
         Self {
             reason: fault.reason,
             offset: fault.at,
@@ -103,7 +103,7 @@ impl WireError {
     }
 
     /// Why the body is invalid.
-    pub fn reason(&self) -> Reason {
+    pub fn reason(&self) -> WireErrorKind {
         self.reason
     }
 
@@ -133,7 +133,7 @@ impl std::error::Error for WireError {}
 
 /// Returns the path from the root to the field that contains `target`. The body must be well formed
 /// before `target`.
-fn path(root: Name, body: &[u8], target: usize) -> String {
+fn path(root: MessageName, body: &[u8], target: usize) -> String {
     let mut names = Vec::new();
     let mut message = root;
     let mut window = body;
@@ -155,7 +155,7 @@ fn path(root: Name, body: &[u8], target: usize) -> String {
             break;
         }
         names.push(field.name);
-        let (Kind::Message(inner), 2, Some(end)) = (field.kind, key & 7, end) else {
+        let (FieldKind::Message(inner), 2, Some(end)) = (field.kind, key & 7, end) else {
             break;
         };
         let Some((_, start)) = varint::read(window, value).filter(|(_, start)| *start <= target)

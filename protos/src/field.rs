@@ -5,7 +5,7 @@
 
 use std::str;
 
-use crate::error::{RawError, Reason};
+use crate::error::{RawError, WireErrorKind};
 use crate::{WireError, varint};
 
 /// An encoded field.
@@ -75,7 +75,7 @@ impl<'a> Fields<'a> {
         } else {
             Err(WireError::unnamed(RawError::new(
                 self.at,
-                Reason::Truncated,
+                WireErrorKind::Truncated,
             )))
         }
     }

@@ -16,7 +16,7 @@ use opentelemetry_proto::tonic::{
 use crate::{
     Budget,
     lenient::{self, SECOND},
-    msgpack::{Head, Reader, head},
+    msgpack::{MsgpackReader, ValueHeader, head},
     translate::{ElementCounter, FormatError, RequestBuilder, ScopeId, attribute},
 };
 
@@ -94,22 +94,22 @@ pub fn event(
     budget: &Budget,
     inflate: impl FnOnce(&str, &[u8]) -> Result<Vec<u8>, String>,
 ) -> Result<Event, FormatError> {
-    let mut reader = Reader {
+    let mut reader = MsgpackReader {
         rest: event,
         elements: ElementCounter::new(budget),
     };
     // The Forward specification allows nil as a heartbeat.
-    if reader.peek()? == Head::Nil {
+    if reader.peek()? == ValueHeader::Nil {
         return Ok(Event::default());
     }
-    let Head::List(parts @ 2..=4) = reader.head()? else {
+    let ValueHeader::List(parts @ 2..=4) = reader.head()? else {
         return Err(FormatError::new(
             "an event must be an array of two to four elements",
         ));
     };
     let tag = reader.text()?.into_owned();
     let mut items = RequestBuilder::new(budget);
-    let mut records = Records {
+    let mut records = RecordWriter {
         tag,
         now,
         budget,
@@ -119,8 +119,8 @@ pub fn event(
     };
     let mut packed = None;
     let read = match reader.peek()? {
-        Head::List(_) if !reader.is_time_with_metadata(parts) => {
-            let Head::List(entries) = reader.head()? else {
+        ValueHeader::List(_) if !reader.is_time_with_metadata(parts) => {
+            let ValueHeader::List(entries) = reader.head()? else {
                 return Err(FormatError::new("expected an array of entries"));
             };
             for _ in 0..entries {
@@ -128,16 +128,16 @@ pub fn event(
             }
             2
         }
-        Head::Bytes(_) => {
+        ValueHeader::Bytes(_) => {
             packed = Some(reader.bytes()?);
             2
         }
         _ => {
-            records.add_values(&mut reader, 2, Records::add)?;
+            records.add_values(&mut reader, 2, RecordWriter::add)?;
             3
         }
     };
-    let options = if parts > read && matches!(reader.peek()?, Head::Map(_)) {
+    let options = if parts > read && matches!(reader.peek()?, ValueHeader::Map(_)) {
         reader.map(LEVELS)?
     } else {
         Vec::new()
@@ -155,7 +155,7 @@ pub fn event(
             _ => Ok(Cow::Borrowed(packed)),
         };
         let entries = entries.map_err(FormatError::new)?;
-        let mut reader = Reader {
+        let mut reader = MsgpackReader {
             rest: &entries,
             elements: reader.elements,
         };
@@ -188,7 +188,7 @@ fn answer(chunk: &str) -> Vec<u8> {
     out
 }
 
-struct Records<'b> {
+struct RecordWriter<'b> {
     tag: String,
     now: u64,
     /// Applies to each record separately.
@@ -198,10 +198,10 @@ struct Records<'b> {
     count: u64,
 }
 
-impl Records<'_> {
-    fn add_entry(&mut self, reader: &mut Reader<'_>) -> Result<(), FormatError> {
+impl RecordWriter<'_> {
+    fn add_entry(&mut self, reader: &mut MsgpackReader<'_>) -> Result<(), FormatError> {
         self.add_values(reader, 1, |records, reader| match reader.head()? {
-            Head::List(2) => records.add(reader),
+            ValueHeader::List(2) => records.add(reader),
             _ => Err(FormatError::new(
                 "an entry must be an array of a time and a record",
             )),
@@ -211,9 +211,9 @@ impl Records<'_> {
     /// Adds the record that the next `count` values hold. If it is invalid, skips the values and counts it as dropped.
     fn add_values(
         &mut self,
-        reader: &mut Reader<'_>,
+        reader: &mut MsgpackReader<'_>,
         count: u64,
-        add: fn(&mut Self, &mut Reader<'_>) -> Result<(), FormatError>,
+        add: fn(&mut Self, &mut MsgpackReader<'_>) -> Result<(), FormatError>,
     ) -> Result<(), FormatError> {
         let start = reader.rest;
         reader.elements = ElementCounter::new(self.budget);
@@ -228,7 +228,7 @@ impl Records<'_> {
     }
 
     /// Reads a time and a record, and adds the record.
-    fn add(&mut self, reader: &mut Reader<'_>) -> Result<(), FormatError> {
+    fn add(&mut self, reader: &mut MsgpackReader<'_>) -> Result<(), FormatError> {
         let time = reader.time()?;
         let (mut body, mut attributes) = (
             None,
@@ -257,7 +257,7 @@ impl Records<'_> {
     }
 }
 
-impl Reader<'_> {
+impl MsgpackReader<'_> {
     /// Whether the next array is Fluent Bit's `[time, metadata]` pair of a single record. If so, a
     /// map follows it and the event has more than two elements.
     fn is_time_with_metadata(&self, parts: u64) -> bool {
@@ -270,29 +270,32 @@ impl Reader<'_> {
             .and_then(|rest| head(rest).ok().flatten());
         let is_time = matches!(
             inner,
-            Some((Head::Extension(0, _) | Head::Int(_) | Head::Uint(_), _))
+            Some((
+                ValueHeader::Extension(0, _) | ValueHeader::Int(_) | ValueHeader::Uint(_),
+                _
+            ))
         );
         let is_pair = self.rest.first() == Some(&0x92);
-        parts > 2 && is_pair && is_time && matches!(next, Some((Head::Map(_), _)))
+        parts > 2 && is_pair && is_time && matches!(next, Some((ValueHeader::Map(_), _)))
     }
 
     /// Reads a time as Unix nanoseconds.
     fn time(&mut self) -> Result<u64, FormatError> {
         let time = match self.head()? {
-            Head::Extension(0, 8) => {
+            ValueHeader::Extension(0, 8) => {
                 let (parts, _) = self.take(8)?.as_chunks::<4>();
                 let [seconds, rest] = [parts[0], parts[1]].map(u32::from_be_bytes);
                 Some(u64::from(seconds) * SECOND + u64::from(rest))
             }
             // Fluent Bit 2 pairs the time with metadata. The guard bounds the recursion.
-            Head::List(2) if !matches!(self.peek()?, Head::List(_)) => {
+            ValueHeader::List(2) if !matches!(self.peek()?, ValueHeader::List(_)) => {
                 let time = self.time()?;
                 self.value(LEVELS)?;
                 Some(time)
             }
-            Head::Int(time @ 0..) => Some(lenient::timestamp(time.cast_unsigned(), SECOND)),
-            Head::Uint(time) => Some(lenient::timestamp(time, SECOND)),
-            Head::Double(time) => lenient::float_timestamp(time),
+            ValueHeader::Int(time @ 0..) => Some(lenient::timestamp(time.cast_unsigned(), SECOND)),
+            ValueHeader::Uint(time) => Some(lenient::timestamp(time, SECOND)),
+            ValueHeader::Double(time) => lenient::float_timestamp(time),
             _ => None,
         };
         time.ok_or_else(|| {
@@ -315,7 +318,7 @@ impl Reader<'_> {
 
     fn map(&mut self, levels: u32) -> Result<Vec<KeyValue>, FormatError> {
         match self.head()? {
-            Head::Map(length) => self.members(length, levels),
+            ValueHeader::Map(length) => self.members(length, levels),
             _ => Err(FormatError::new("expected a map")),
         }
     }
@@ -341,17 +344,17 @@ impl Reader<'_> {
         };
         let text = |bytes: &[u8]| Value::StringValue(String::from_utf8_lossy(bytes).into_owned());
         Ok(Some(match self.head()? {
-            Head::Nil => return Ok(None),
-            Head::Bool(value) => Value::BoolValue(value),
-            Head::Int(number) => Value::IntValue(number),
-            Head::Uint(number) => match i64::try_from(number) {
+            ValueHeader::Nil => return Ok(None),
+            ValueHeader::Bool(value) => Value::BoolValue(value),
+            ValueHeader::Int(number) => Value::IntValue(number),
+            ValueHeader::Uint(number) => match i64::try_from(number) {
                 Ok(number) => Value::IntValue(number),
                 Err(_) => Value::StringValue(number.to_string()),
             },
-            Head::Double(number) => Value::DoubleValue(number),
-            Head::Bytes(length) => text(self.take(length)?),
-            Head::Extension(_, length) => Value::BytesValue(self.take(length)?.to_vec()),
-            Head::List(length) => {
+            ValueHeader::Double(number) => Value::DoubleValue(number),
+            ValueHeader::Bytes(length) => text(self.take(length)?),
+            ValueHeader::Extension(_, length) => Value::BytesValue(self.take(length)?.to_vec()),
+            ValueHeader::List(length) => {
                 let (levels, mut values) = (deeper()?, Vec::new());
                 for _ in 0..length {
                     let value = self.value(levels)?;
@@ -359,7 +362,7 @@ impl Reader<'_> {
                 }
                 Value::ArrayValue(ArrayValue { values })
             }
-            Head::Map(length) => {
+            ValueHeader::Map(length) => {
                 let values = self.members(length, deeper()?)?;
                 Value::KvlistValue(KeyValueList { values })
             }
@@ -495,19 +498,19 @@ mod tests {
     #[test]
     fn all_number_widths_are_read() {
         for (bytes, expected) in [
-            (&[0x7f][..], Head::Int(127)),
-            (&[0xff], Head::Int(-1)),
-            (&[0xd0, 0x80], Head::Int(-128)),
-            (&[0xd1, 0xff, 0xfe], Head::Int(-2)),
+            (&[0x7f][..], ValueHeader::Int(127)),
+            (&[0xff], ValueHeader::Int(-1)),
+            (&[0xd0, 0x80], ValueHeader::Int(-128)),
+            (&[0xd1, 0xff, 0xfe], ValueHeader::Int(-2)),
             (
                 &[0xd3, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfd],
-                Head::Int(-3),
+                ValueHeader::Int(-3),
             ),
-            (&[0xcd, 1, 0], Head::Uint(256)),
-            (&[0xca, 0x3f, 0xc0, 0, 0], Head::Double(1.5)),
-            (&[0xdc, 0, 3], Head::List(3)),
-            (&[0xdf, 0, 0, 0, 4], Head::Map(4)),
-            (&[0xc7, 8, 0], Head::Extension(0, 8)),
+            (&[0xcd, 1, 0], ValueHeader::Uint(256)),
+            (&[0xca, 0x3f, 0xc0, 0, 0], ValueHeader::Double(1.5)),
+            (&[0xdc, 0, 3], ValueHeader::List(3)),
+            (&[0xdf, 0, 0, 0, 4], ValueHeader::Map(4)),
+            (&[0xc7, 8, 0], ValueHeader::Extension(0, 8)),
         ] {
             assert_eq!(head(bytes).unwrap(), Some((expected, bytes.len())));
         }

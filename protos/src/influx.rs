@@ -74,8 +74,8 @@ pub fn to_otlp(
 pub fn translate(body: &[u8], times: Times, budget: &Budget) -> Result<Translated, FormatError> {
     let text = &*String::from_utf8_lossy(body);
     let mut elements = ElementCounter::new(budget);
-    let mut metrics = Metrics::new(times, budget);
-    let mut reader = Reader { text, at: 0 };
+    let mut metrics = MetricsBuilder::new(times, budget);
+    let mut reader = LineReader { text, at: 0 };
     let (mut first, mut has_lines, mut dropped) = (None, false, 0);
     while reader.next_line() {
         let start = reader.at;
@@ -134,14 +134,14 @@ pub fn unit(name: &str) -> Option<u64> {
 
 /// The value of a field.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Field<'a> {
+enum FieldValue<'a> {
     Int(i64),
     Double(f64),
     Text(&'a str),
     Bool,
 }
 
-impl Field<'_> {
+impl FieldValue<'_> {
     fn number(self) -> Option<number_data_point::Value> {
         match self {
             Self::Int(number) => Some(number_data_point::Value::AsInt(number)),
@@ -160,19 +160,19 @@ impl Field<'_> {
 }
 
 #[derive(Debug)]
-struct Line<'a> {
+struct InfluxLine<'a> {
     measurement: Cow<'a, str>,
     tags: Vec<(Cow<'a, str>, Cow<'a, str>)>,
-    fields: Vec<(Cow<'a, str>, Field<'a>)>,
+    fields: Vec<(Cow<'a, str>, FieldValue<'a>)>,
     time: Option<u64>,
 }
 
-struct Reader<'a> {
+struct LineReader<'a> {
     text: &'a str,
     at: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> LineReader<'a> {
     /// Skips blank lines and comments. Returns whether a line follows.
     fn next_line(&mut self) -> bool {
         loop {
@@ -185,9 +185,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn line(&mut self, elements: &mut ElementCounter, unit: u64) -> Result<Line<'a>, LineError> {
+    fn line(
+        &mut self,
+        elements: &mut ElementCounter,
+        unit: u64,
+    ) -> Result<InfluxLine<'a>, LineError> {
         let wrong = LineError::Line;
-        let mut line = Line {
+        let mut line = InfluxLine {
             measurement: self.name(b", "),
             tags: Vec::new(),
             fields: Vec::new(),
@@ -280,7 +284,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn value(&mut self) -> Option<Field<'a>> {
+    fn value(&mut self) -> Option<FieldValue<'a>> {
         if self.take(b'"') {
             let start = self.at;
             loop {
@@ -294,22 +298,22 @@ impl<'a> Reader<'a> {
             }
             let text = &self.text[start..self.at];
             self.at += 1;
-            return Some(Field::Text(text));
+            return Some(FieldValue::Text(text));
         }
         let text = self.until(|byte| matches!(byte, b',' | b' ' | b'\n' | b'\r'));
         if let Some(digits) = text.strip_suffix('i') {
-            return digits.parse().ok().map(Field::Int);
+            return digits.parse().ok().map(FieldValue::Int);
         }
         if let Some(digits) = text.strip_suffix('u') {
             let number = digits.parse::<u64>().ok()?;
-            let int = i64::try_from(number).map(Field::Int);
-            return Some(int.unwrap_or(Field::Double(number as f64)));
+            let int = i64::try_from(number).map(FieldValue::Int);
+            return Some(int.unwrap_or(FieldValue::Double(number as f64)));
         }
         match text {
             "t" | "T" | "true" | "True" | "TRUE" | "f" | "F" | "false" | "False" | "FALSE" => {
-                Some(Field::Bool)
+                Some(FieldValue::Bool)
             }
-            _ => text.parse().ok().map(Field::Double),
+            _ => text.parse().ok().map(FieldValue::Double),
         }
     }
 }
@@ -325,7 +329,11 @@ struct SeriesContext {
 }
 
 impl SeriesContext {
-    fn of(line: &Line<'_>, times: Times, items: &mut RequestBuilder) -> Result<Self, FormatError> {
+    fn of(
+        line: &InfluxLine<'_>,
+        times: Times,
+        items: &mut RequestBuilder,
+    ) -> Result<Self, FormatError> {
         let (mut resource, mut scope) = (Resource::default(), InstrumentationScope::default());
         let (mut point_attributes, mut is_delta) = (Vec::new(), false);
         for (key, value) in &line.tags {
@@ -356,7 +364,7 @@ impl SeriesContext {
             });
         }
         let start_time = line.fields.iter().find_map(|(name, value)| match value {
-            Field::Text(text) if name == "start_time" => (times.date)(text),
+            FieldValue::Text(text) if name == "start_time" => (times.date)(text),
             _ => None,
         });
         Ok(Self {
@@ -390,7 +398,7 @@ struct Distribution {
 }
 
 #[derive(Debug)]
-struct Metrics {
+struct MetricsBuilder {
     times: Times,
     items: RequestBuilder,
     distributions: Vec<Distribution>,
@@ -399,7 +407,7 @@ struct Metrics {
     retained: ElementCounter,
 }
 
-impl Metrics {
+impl MetricsBuilder {
     fn new(times: Times, budget: &Budget) -> Self {
         Self {
             times,
@@ -410,7 +418,7 @@ impl Metrics {
         }
     }
 
-    fn add(&mut self, line: &Line<'_>) -> Result<(), FormatError> {
+    fn add(&mut self, line: &InfluxLine<'_>) -> Result<(), FormatError> {
         let time = line.time.unwrap_or(self.times.now);
         let context = SeriesContext::of(line, self.times, &mut self.items)?;
         let retained = self.distributions.len();
@@ -440,7 +448,7 @@ impl Metrics {
     /// one.
     fn add_telegraf(
         &mut self,
-        line: &Line<'_>,
+        line: &InfluxLine<'_>,
         context: &SeriesContext,
         time: u64,
     ) -> Result<bool, FormatError> {
@@ -450,7 +458,7 @@ impl Metrics {
         };
         let is_single = line.fields.len() == 1 + usize::from(get("start_time").is_some());
         for (field, is_sum) in [("gauge", false), ("counter", true)] {
-            if is_single && let Some(value) = get(field).and_then(Field::number) {
+            if is_single && let Some(value) = get(field).and_then(FieldValue::number) {
                 let name = line.measurement.clone().into_owned();
                 self.add_number(name, context, (time, value, is_sum))?;
                 return Ok(true);
@@ -464,7 +472,7 @@ impl Metrics {
         {
             return Ok(false);
         }
-        let [count, sum] = ["count", "sum"].map(|name| get(name).and_then(Field::double));
+        let [count, sum] = ["count", "sum"].map(|name| get(name).and_then(FieldValue::double));
         let bounds = line
             .fields
             .iter()
@@ -497,7 +505,7 @@ impl Metrics {
     /// is not one.
     fn add_prometheus(
         &mut self,
-        line: &Line<'_>,
+        line: &InfluxLine<'_>,
         context: &SeriesContext,
         time: u64,
     ) -> Result<bool, FormatError> {
@@ -546,7 +554,7 @@ impl Metrics {
     fn distribution(
         &mut self,
         name: &str,
-        line: &Line<'_>,
+        line: &InfluxLine<'_>,
         context: &SeriesContext,
         time: u64,
     ) -> &mut Distribution {

@@ -28,7 +28,7 @@ const NO_SERVICE: &str = "OTLPResourceNoServiceName";
 
 /// The process that produced a batch.
 #[derive(Clone, Debug, Default)]
-struct Process {
+struct JaegerProcess {
     service: String,
     tags: AttributeMap,
 }
@@ -41,7 +41,7 @@ struct JaegerSpan {
     /// `None` if the parent is given only by references.
     parent_id: Option<Vec<u8>>,
     name: String,
-    references: Vec<Reference>,
+    references: Vec<SpanReference>,
     start: u64,
     end: u64,
     is_sampled: bool,
@@ -54,13 +54,13 @@ const SAMPLED: u64 = 1;
 
 /// A reference to another span.
 #[derive(Debug, Default)]
-struct Reference {
+struct SpanReference {
     trace_id: Vec<u8>,
     span_id: Vec<u8>,
     is_parent: bool,
 }
 
-impl Process {
+impl JaegerProcess {
     fn resource(&self) -> Resource {
         if self.service == NO_SERVICE {
             return Resource::default();
@@ -167,7 +167,7 @@ fn event((time, mut fields): (u64, AttributeMap)) -> Event {
     }
 }
 
-fn link(reference: Reference) -> Link {
+fn link(reference: SpanReference) -> Link {
     let kind = if reference.is_parent {
         "child_of"
     } else {

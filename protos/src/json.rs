@@ -17,9 +17,9 @@ mod scalar;
 mod write;
 
 pub use error::{JsonError, Problem};
-pub(crate) use parser::Parser;
+pub(crate) use parser::JsonParser;
 
-use crate::schema::Name;
+use crate::schema::MessageName;
 use crate::{Budget, Signal, WireError, check};
 
 /// Converts a JSON request to protobuf.
@@ -32,7 +32,7 @@ use crate::{Budget, Signal, WireError, check};
 /// Fails if the input is not a valid JSON request for `signal`, or exceeds `budget`.
 pub fn to_protobuf(signal: Signal, json: &[u8], budget: &Budget) -> Result<Vec<u8>, JsonError> {
     let json = String::from_utf8_lossy(json);
-    read::message(Name::request(signal), json.as_bytes(), budget)
+    read::message(MessageName::request(signal), json.as_bytes(), budget)
 }
 
 /// Converts an encoded request to JSON, omitting unknown fields.
@@ -41,7 +41,7 @@ pub fn to_protobuf(signal: Signal, json: &[u8], budget: &Budget) -> Result<Vec<u
 /// Fails if the body is malformed.
 pub fn from_protobuf(signal: Signal, body: &[u8]) -> Result<String, WireError> {
     check(signal, body, &Budget::UNLIMITED)?;
-    Ok(write::message(Name::request(signal), body))
+    Ok(write::message(MessageName::request(signal), body))
 }
 
 #[cfg(test)]

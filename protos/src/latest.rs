@@ -13,12 +13,12 @@ pub(crate) type Identity = Box<[u8]>;
 /// The latest encoded data points, by resource, scope, metric and attributes.
 #[derive(Debug, Default)]
 pub struct Latest {
-    resources: IndexMap<Identity, Group<Group<Series>>>,
+    resources: IndexMap<Identity, PointGroup<PointGroup<LatestSeries>>>,
 }
 
 /// A resource or scope with its children.
 #[derive(Debug)]
-struct Group<T> {
+struct PointGroup<T> {
     /// The message's fields other than its children.
     head: Vec<u8>,
     inside: IndexMap<Identity, T>,
@@ -26,16 +26,16 @@ struct Group<T> {
 
 /// A metric.
 #[derive(Debug)]
-struct Series {
+struct LatestSeries {
     /// The metric's fields other than its data.
     head: Vec<u8>,
     /// The number of the data field, and its fields other than the points.
     data: (u32, Vec<u8>),
-    points: IndexMap<Identity, Point>,
+    points: IndexMap<Identity, LatestPoint>,
 }
 
 #[derive(Debug)]
-struct Point {
+struct LatestPoint {
     time: u64,
     /// The request that the point came from.
     request: usize,
@@ -48,12 +48,12 @@ impl Latest {
     pub fn take(&mut self, request: usize, body: &[u8], mut passed: impl FnMut(usize)) {
         for resource in resources(body) {
             let around = self.resources.entry(identity(resource.identity()));
-            let around = around.or_insert_with(|| Group::new(resource.fields(), SCOPES));
+            let around = around.or_insert_with(|| PointGroup::new(resource.fields(), SCOPES));
             for scope in resource.scopes() {
                 let around = around.inside.entry(identity(scope.identity()));
-                let around = around.or_insert_with(|| Group::new(scope.fields(), ENTRIES));
+                let around = around.or_insert_with(|| PointGroup::new(scope.fields(), ENTRIES));
                 for metric in scope.entries().map(Metric::new) {
-                    let Some(series) = Series::new(metric) else {
+                    let Some(series) = LatestSeries::new(metric) else {
                         continue;
                     };
                     let series = around
@@ -88,14 +88,15 @@ impl Latest {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for resource in self.resources.values() {
-            let resource = resource.encode(SCOPES, |scope| scope.encode(ENTRIES, Series::encode));
+            let resource =
+                resource.encode(SCOPES, |scope| scope.encode(ENTRIES, LatestSeries::encode));
             write_bytes(&mut out, RESOURCES, &resource);
         }
         out
     }
 }
 
-impl<T> Group<T> {
+impl<T> PointGroup<T> {
     fn new(fields: Fields<'_>, inside: u32) -> Self {
         Self {
             head: join(fields.filter(|field| field.number != inside)),
@@ -112,7 +113,7 @@ impl<T> Group<T> {
     }
 }
 
-impl Series {
+impl LatestSeries {
     /// Copies a metric without its points. Returns `None` if it has no data.
     fn new(metric: Metric<'_>) -> Option<Self> {
         let is_data = |field: &Field<'_>| MetricKind::from_field(field.number).is_some();
@@ -131,7 +132,7 @@ impl Series {
     fn take(&mut self, request: usize, point: DataPoint<'_>) -> Option<usize> {
         let number = point.kind().attributes();
         let attributes = point.fields().filter(|field| field.number == number);
-        let new = Point {
+        let new = LatestPoint {
             time: point.time_unix_nano(),
             request,
             message: point.bytes().into(),

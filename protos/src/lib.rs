@@ -61,12 +61,12 @@ mod translate;
 mod varint;
 pub mod zipkin;
 
-pub use accept::{Accepted, Invalid, accept};
+pub use accept::{Accepted, InvalidReason, accept};
 pub use attribute::{Attribute, AttributeValue, Attributes, Values};
 pub use budget::{Budget, Counts};
 pub use check::check;
 pub use deprecated::*;
-pub use error::{Reason, WireError};
+pub use error::{WireError, WireErrorKind};
 pub use field::{Field, Fields, Value};
 pub use latest::Latest;
 pub use log::LogRecord;
@@ -78,7 +78,7 @@ pub use signal::{ParseSignalError, Signal};
 pub use span::{Span, SpanHead};
 pub use split::{Part, split, split_bytes, split_items};
 pub use temporality::{
-    AppliedDeltas, Begin, Converted, Deltas, ExpiringState, First, Parts, Starts, Totals,
+    AppliedDeltas, Begin, Converted, Deltas, ExpiringState, First, SentDeltas, Starts, Totals,
     UndoableState, totals,
 };
 pub use translate::{FormatError, Translated};

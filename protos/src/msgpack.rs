@@ -6,7 +6,7 @@ use crate::translate::{ElementCounter, FormatError};
 
 /// The header of a value.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Head {
+pub(crate) enum ValueHeader {
     Nil,
     Bool(bool),
     Int(i64),
@@ -19,7 +19,7 @@ pub(crate) enum Head {
     Map(u64),
 }
 
-impl Head {
+impl ValueHeader {
     /// Payload bytes that follow the header.
     pub(crate) fn length(self) -> usize {
         match self {
@@ -39,7 +39,7 @@ impl Head {
 }
 
 /// Returns the next header and its length, or `None` if it is incomplete.
-pub(crate) fn head(bytes: &[u8]) -> Result<Option<(Head, usize)>, FormatError> {
+pub(crate) fn head(bytes: &[u8]) -> Result<Option<(ValueHeader, usize)>, FormatError> {
     let Some((first, rest)) = bytes.split_first() else {
         return Ok(None);
     };
@@ -49,58 +49,65 @@ pub(crate) fn head(bytes: &[u8]) -> Result<Option<(Head, usize)>, FormatError> {
     };
     let sized = |length: usize| Some((number(length)?, 1 + length));
     let found = match *first {
-        0..0x80 => Some((Head::Int(i64::from(*first)), 1)),
-        0x80..0x90 => Some((Head::Map(u64::from(first & 0xf)), 1)),
-        0x90..0xa0 => Some((Head::List(u64::from(first & 0xf)), 1)),
-        0xa0..0xc0 => Some((Head::Bytes(usize::from(first & 0x1f)), 1)),
-        0xc0 => Some((Head::Nil, 1)),
+        0..0x80 => Some((ValueHeader::Int(i64::from(*first)), 1)),
+        0x80..0x90 => Some((ValueHeader::Map(u64::from(first & 0xf)), 1)),
+        0x90..0xa0 => Some((ValueHeader::List(u64::from(first & 0xf)), 1)),
+        0xa0..0xc0 => Some((ValueHeader::Bytes(usize::from(first & 0x1f)), 1)),
+        0xc0 => Some((ValueHeader::Nil, 1)),
         0xc1 => return Err(FormatError::new("invalid MessagePack marker 0xc1")),
-        0xc2 | 0xc3 => Some((Head::Bool(*first == 0xc3), 1)),
-        0xc4..=0xc6 => {
-            sized(1 << (first - 0xc4)).map(|(length, head)| (Head::Bytes(length as usize), head))
-        }
+        0xc2 | 0xc3 => Some((ValueHeader::Bool(*first == 0xc3), 1)),
+        0xc4..=0xc6 => sized(1 << (first - 0xc4))
+            .map(|(length, head)| (ValueHeader::Bytes(length as usize), head)),
         0xc7..=0xc9 => sized(1 << (first - 0xc7)).and_then(|(length, head)| {
             let kind = rest.get(head - 1)?;
-            Some((Head::Extension(*kind, length as usize), head + 1))
+            Some((ValueHeader::Extension(*kind, length as usize), head + 1))
         }),
-        0xca => {
-            sized(4).map(|(bits, head)| (Head::Double(f32::from_bits(bits as u32).into()), head))
+        0xca => sized(4).map(|(bits, head)| {
+            (
+                ValueHeader::Double(f32::from_bits(bits as u32).into()),
+                head,
+            )
+        }),
+        0xcb => sized(8).map(|(bits, head)| (ValueHeader::Double(f64::from_bits(bits)), head)),
+        0xcc..=0xcf => {
+            sized(1 << (first - 0xcc)).map(|(number, head)| (ValueHeader::Uint(number), head))
         }
-        0xcb => sized(8).map(|(bits, head)| (Head::Double(f64::from_bits(bits)), head)),
-        0xcc..=0xcf => sized(1 << (first - 0xcc)).map(|(number, head)| (Head::Uint(number), head)),
         0xd0..=0xd3 => {
             let length = 1 << (first - 0xd0);
             sized(length).map(|(number, head)| {
                 let spare = 64 - 8 * length as u32;
-                (Head::Int((number << spare) as i64 >> spare), head)
+                (ValueHeader::Int((number << spare) as i64 >> spare), head)
             })
         }
         0xd4..=0xd8 => rest
             .first()
-            .map(|kind| (Head::Extension(*kind, 1 << (first - 0xd4)), 2)),
-        0xd9..=0xdb => {
-            sized(1 << (first - 0xd9)).map(|(length, head)| (Head::Bytes(length as usize), head))
+            .map(|kind| (ValueHeader::Extension(*kind, 1 << (first - 0xd4)), 2)),
+        0xd9..=0xdb => sized(1 << (first - 0xd9))
+            .map(|(length, head)| (ValueHeader::Bytes(length as usize), head)),
+        0xdc | 0xdd => {
+            sized(2 << (first - 0xdc)).map(|(length, head)| (ValueHeader::List(length), head))
         }
-        0xdc | 0xdd => sized(2 << (first - 0xdc)).map(|(length, head)| (Head::List(length), head)),
-        0xde | 0xdf => sized(2 << (first - 0xde)).map(|(length, head)| (Head::Map(length), head)),
-        0xe0.. => Some((Head::Int(i64::from(first.cast_signed())), 1)),
+        0xde | 0xdf => {
+            sized(2 << (first - 0xde)).map(|(length, head)| (ValueHeader::Map(length), head))
+        }
+        0xe0.. => Some((ValueHeader::Int(i64::from(first.cast_signed())), 1)),
     };
     Ok(found)
 }
 
 /// Reads values in sequence.
-pub(crate) struct Reader<'a> {
+pub(crate) struct MsgpackReader<'a> {
     pub(crate) rest: &'a [u8],
     pub(crate) elements: ElementCounter,
 }
 
-impl<'a> Reader<'a> {
-    pub(crate) fn peek(&self) -> Result<Head, FormatError> {
+impl<'a> MsgpackReader<'a> {
+    pub(crate) fn peek(&self) -> Result<ValueHeader, FormatError> {
         let found = head(self.rest)?.ok_or_else(unexpected_end)?;
         Ok(found.0)
     }
 
-    pub(crate) fn head(&mut self) -> Result<Head, FormatError> {
+    pub(crate) fn head(&mut self) -> Result<ValueHeader, FormatError> {
         self.elements.count()?;
         let (head, length) = head(self.rest)?.ok_or_else(unexpected_end)?;
         self.rest = &self.rest[length..];
@@ -118,7 +125,7 @@ impl<'a> Reader<'a> {
 
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], FormatError> {
         match self.head()? {
-            Head::Bytes(length) => self.take(length),
+            ValueHeader::Bytes(length) => self.take(length),
             _ => Err(FormatError::new("expected a string")),
         }
     }

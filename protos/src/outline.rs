@@ -37,17 +37,17 @@ type Index = u32;
 const ROOT: Index = 0;
 
 /// A message that contains leaves. Parents precede their children in the outline.
-struct Wrapper {
+struct WrapperMessage {
     parent: Index,
     /// Its field number in its parent.
     field: u32,
-    /// Its fields that contain no leaves, as a range of `Outline::own`.
+    /// Its fields that contain no leaves, as a range of `RequestOutline::own`.
     own: Range<usize>,
     own_len: usize,
 }
 
 /// An indivisible unit of a split.
-pub(crate) struct Leaf {
+pub(crate) struct LeafItem {
     /// The part it is assigned to.
     pub(crate) bucket: u64,
     parent: Index,
@@ -56,16 +56,16 @@ pub(crate) struct Leaf {
 }
 
 /// The leaves and wrappers of a body, as byte ranges.
-pub(crate) struct Outline<'a> {
+pub(crate) struct RequestOutline<'a> {
     body: &'a [u8],
     grain: Grain,
     signal: Signal,
-    wrappers: Vec<Wrapper>,
+    wrappers: Vec<WrapperMessage>,
     own: Vec<Range<usize>>,
-    pub(crate) leaves: Vec<Leaf>,
+    pub(crate) leaves: Vec<LeafItem>,
 }
 
-impl<'a> Outline<'a> {
+impl<'a> RequestOutline<'a> {
     /// Decomposes `body`. `assign` maps each leaf's content to a bucket.
     pub(crate) fn new(
         signal: Signal,
@@ -103,7 +103,7 @@ impl<'a> Outline<'a> {
             own_len += range.len();
             self.own.push(range);
         }
-        self.wrappers.push(Wrapper {
+        self.wrappers.push(WrapperMessage {
             parent,
             field,
             own: own..self.own.len(),
@@ -116,7 +116,7 @@ impl<'a> Outline<'a> {
             if level + 1 == self.leaf_level() {
                 let bucket = assign(inner);
                 let raw = self.range(field.raw);
-                self.leaves.push(Leaf {
+                self.leaves.push(LeafItem {
                     bucket,
                     parent: index,
                     raw,
@@ -144,7 +144,7 @@ impl<'a> Outline<'a> {
     }
 
     /// Upper bound on the bytes that `leaf` adds to a part after `previous`.
-    pub(crate) fn growth(&self, previous: Option<&Leaf>, leaf: &Leaf) -> usize {
+    pub(crate) fn growth(&self, previous: Option<&LeafItem>, leaf: &LeafItem) -> usize {
         let header = 1 + varint::len(self.body.len() as u64);
         let mut bytes = leaf.raw.len();
         // All leaves have the same depth, so ascending in step reaches the common ancestor.
@@ -164,9 +164,9 @@ impl<'a> Outline<'a> {
     /// Builds a request from `leaves`, an ordered subset of this outline's leaves.
     ///
     /// The layout is computed back to front, because a wrapper's length depends on its content.
-    pub(crate) fn assemble(&self, leaves: &[Leaf]) -> Bytes {
-        let mut layout = Layout::default();
-        let mut open: Vec<Open> = Vec::with_capacity(LEVELS);
+    pub(crate) fn assemble(&self, leaves: &[LeafItem]) -> Bytes {
+        let mut layout = SplitLayout::default();
+        let mut open: Vec<OpenWrapper> = Vec::with_capacity(LEVELS);
         for leaf in leaves.iter().rev() {
             if open
                 .last()
@@ -183,7 +183,7 @@ impl<'a> Outline<'a> {
     }
 
     /// Closes the open wrappers that do not contain `index`, and opens those that do.
-    fn move_to(&self, index: Index, open: &mut Vec<Open>, layout: &mut Layout) {
+    fn move_to(&self, index: Index, open: &mut Vec<OpenWrapper>, layout: &mut SplitLayout) {
         let mut chain = [ROOT; LEVELS];
         let chain = &mut chain[..self.leaf_level()];
         let mut next = index;
@@ -201,14 +201,14 @@ impl<'a> Outline<'a> {
                 self.close(&wrapper, layout);
             }
         }
-        open.extend(chain[shared..].iter().map(|&index| Open {
+        open.extend(chain[shared..].iter().map(|&index| OpenWrapper {
             index,
             behind: layout.len,
         }));
     }
 
     /// Adds a wrapper's own fields, tag and length to the layout.
-    fn close(&self, open: &Open, layout: &mut Layout) {
+    fn close(&self, open: &OpenWrapper, layout: &mut SplitLayout) {
         let wrapper = &self.wrappers[open.index as usize];
         for own in self.own[wrapper.own.clone()].iter().rev() {
             layout.copy(own.clone());
@@ -231,31 +231,33 @@ pub(crate) fn contains_leaves(level: usize, number: u32) -> bool {
 }
 
 /// A wrapper being laid out, with the number of bytes that follow it.
-struct Open {
+struct OpenWrapper {
     index: Index,
     behind: usize,
 }
 
 /// Pieces of a request, last to first.
 #[derive(Default)]
-struct Layout {
-    pieces: Vec<Piece>,
+struct SplitLayout {
+    pieces: Vec<OutputSegment>,
     len: usize,
 }
 
-enum Piece {
+enum OutputSegment {
     /// A range of the body.
     Copy(Range<usize>),
     /// A field's tag and content length.
     Header { key: u8, len: usize },
 }
 
-impl Layout {
+impl SplitLayout {
     fn copy(&mut self, range: Range<usize>) {
         self.len += range.len();
         match self.pieces.last_mut() {
-            Some(Piece::Copy(behind)) if behind.start == range.end => behind.start = range.start,
-            _ => self.pieces.push(Piece::Copy(range)),
+            Some(OutputSegment::Copy(behind)) if behind.start == range.end => {
+                behind.start = range.start
+            }
+            _ => self.pieces.push(OutputSegment::Copy(range)),
         }
     }
 
@@ -263,15 +265,15 @@ impl Layout {
         // Wrapper field numbers are below 16, so their tags take one byte.
         let key = (field as u8) << 3 | 2;
         self.len += 1 + varint::len(len as u64);
-        self.pieces.push(Piece::Header { key, len });
+        self.pieces.push(OutputSegment::Header { key, len });
     }
 
     fn write(&self, body: &[u8]) -> Bytes {
         let mut out = Vec::with_capacity(self.len);
         for piece in self.pieces.iter().rev() {
             match piece {
-                Piece::Copy(range) => out.extend_from_slice(&body[range.clone()]),
-                Piece::Header { key, len } => {
+                OutputSegment::Copy(range) => out.extend_from_slice(&body[range.clone()]),
+                OutputSegment::Header { key, len } => {
                     out.push(*key);
                     varint::write(&mut out, *len as u64);
                 }

@@ -45,14 +45,14 @@ const fn malformed<T>(reason: &'static str) -> Result<T, ProfileError> {
 pub fn check(profile: &[u8]) -> Result<u64, ProfileError> {
     let seen = walk(profile)?;
     match seen {
-        Summary { rest: 1.., .. } => malformed("is truncated or not in pprof format"),
-        Summary {
+        ProfileSummary { rest: 1.., .. } => malformed("is truncated or not in pprof format"),
+        ProfileSummary {
             has_type: false, ..
         } => malformed("has no sample type"),
-        Summary {
+        ProfileSummary {
             has_text: false, ..
         } => malformed("has no string table"),
-        Summary { time, .. } => Ok(time),
+        ProfileSummary { time, .. } => Ok(time),
     }
 }
 
@@ -64,7 +64,7 @@ pub fn is_profile_prefix(head: &[u8]) -> bool {
 
 /// What was found before the first unreadable field.
 #[derive(Default)]
-struct Summary {
+struct ProfileSummary {
     has_type: bool,
     has_text: bool,
     time: u64,
@@ -72,8 +72,8 @@ struct Summary {
     rest: usize,
 }
 
-fn walk(mut profile: &[u8]) -> Result<Summary, ProfileError> {
-    let mut seen = Summary::default();
+fn walk(mut profile: &[u8]) -> Result<ProfileSummary, ProfileError> {
+    let mut seen = ProfileSummary::default();
     while let Some((number, value, rest)) = next(profile) {
         profile = rest;
         match (number, value) {

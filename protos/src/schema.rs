@@ -11,7 +11,7 @@ use crate::Signal;
 /// A message type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Name {
+pub(crate) enum MessageName {
     LogsRequest,
     ResourceLogs,
     ScopeLogs,
@@ -66,7 +66,7 @@ pub(crate) enum Name {
     WriteMetadataV2,
 }
 
-impl Name {
+impl MessageName {
     /// All message types, indexed by discriminant.
     pub(crate) const ALL: [Self; 52] = [
         Self::LogsRequest,
@@ -142,17 +142,17 @@ impl Name {
     }
 
     /// Its fields, sorted by number.
-    pub(crate) const fn fields(self) -> &'static [Field] {
+    pub(crate) const fn fields(self) -> &'static [FieldDescriptor] {
         tables::fields(self)
     }
 
     /// The field with this number.
-    pub(crate) fn field(self, number: u32) -> Option<&'static Field> {
+    pub(crate) fn field(self, number: u32) -> Option<&'static FieldDescriptor> {
         self.fields().iter().find(|field| field.number == number)
     }
 
     /// Looks up a field by its lowerCamelCase or snake_case name.
-    pub(crate) fn field_by_key(self, key: &str) -> Option<&'static Field> {
+    pub(crate) fn field_by_key(self, key: &str) -> Option<&'static FieldDescriptor> {
         self.fields()
             .iter()
             .find(|field| field.name == key || field.camel().eq(key.bytes()))
@@ -199,15 +199,15 @@ impl Name {
 
 /// A field of a message.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Field {
+pub(crate) struct FieldDescriptor {
     pub(crate) number: u32,
     /// The snake_case name from the `.proto` file.
     pub(crate) name: &'static str,
-    pub(crate) kind: Kind,
-    pub(crate) label: Label,
+    pub(crate) kind: FieldKind,
+    pub(crate) label: FieldLabel,
 }
 
-impl Field {
+impl FieldDescriptor {
     /// The bytes of its lowerCamelCase JSON name.
     pub(crate) fn camel(&self) -> impl Iterator<Item = u8> + use<> {
         let mut upper = false;
@@ -224,7 +224,7 @@ impl Field {
 
 /// The cardinality and presence of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Label {
+pub(crate) enum FieldLabel {
     /// Singular with implicit presence: the default value is omitted.
     Single,
     /// Singular with explicit presence.
@@ -237,7 +237,7 @@ pub(crate) enum Label {
 
 /// The type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum FieldKind {
     Bool,
     Int32,
     Int64,
@@ -255,10 +255,10 @@ pub(crate) enum Kind {
     Bytes,
     /// A trace or span ID of this length, hexadecimal in JSON.
     Id(u8),
-    Message(Name),
+    Message(MessageName),
 }
 
-impl Kind {
+impl FieldKind {
     /// The wire type of one value: 0 varint, 1 fixed64, 2 length-delimited, 5 fixed32.
     pub(crate) const fn wire_type(self) -> u8 {
         match self {
@@ -284,7 +284,7 @@ mod tests {
     #[test]
     fn json_names_are_found() {
         for key in ["startTimeUnixNano", "start_time_unix_nano"] {
-            let field = Name::Span.field_by_key(key).unwrap();
+            let field = MessageName::Span.field_by_key(key).unwrap();
             assert_eq!(field.number, 7);
             assert!(field.camel().eq(*b"startTimeUnixNano"));
         }
@@ -294,13 +294,13 @@ mod tests {
             "startTimeUnixNanos",
             "start_timeUnixNano",
         ] {
-            assert!(Name::Span.field_by_key(key).is_none(), "{key}");
+            assert!(MessageName::Span.field_by_key(key).is_none(), "{key}");
         }
     }
 
     #[test]
     fn tables_are_sorted() {
-        for (index, name) in Name::ALL.into_iter().enumerate() {
+        for (index, name) in MessageName::ALL.into_iter().enumerate() {
             assert_eq!(name as usize, index);
             assert!(
                 name.fields().is_sorted_by(|a, b| a.number < b.number),

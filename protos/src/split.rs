@@ -11,7 +11,7 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 
-use crate::outline::{Grain, Leaf, Outline};
+use crate::outline::{Grain, LeafItem, RequestOutline};
 use crate::{Signal, count_items};
 
 /// One part of a split request.
@@ -37,7 +37,7 @@ pub fn split<'a>(
     grain: Grain,
     mut key: impl FnMut(&'a [u8]) -> u64,
 ) -> Vec<Part> {
-    let mut outline = Outline::new(signal, body, grain, &mut key);
+    let mut outline = RequestOutline::new(signal, body, grain, &mut key);
     // A stable sort preserves item order within each part.
     outline.leaves.sort_by_key(|leaf| leaf.bucket);
     parts(signal, body, &outline)
@@ -47,7 +47,7 @@ pub fn split<'a>(
 /// may be split between points.
 pub fn split_items(signal: Signal, body: &Bytes, items_max: NonZeroU64) -> Vec<Part> {
     let mut items = 0;
-    let outline = Outline::new(signal, body, Grain::Item, &mut |_| {
+    let outline = RequestOutline::new(signal, body, Grain::Item, &mut |_| {
         items += 1;
         (items - 1) / items_max
     });
@@ -57,12 +57,12 @@ pub fn split_items(signal: Signal, body: &Bytes, items_max: NonZeroU64) -> Vec<P
 /// Greedily splits a request into parts of at most `bytes_max` bytes. A part with a single item may
 /// be larger.
 pub fn split_bytes(signal: Signal, body: &Bytes, bytes_max: usize) -> Vec<Part> {
-    let mut outline = Outline::new(signal, body, Grain::Item, &mut |_| 0);
+    let mut outline = RequestOutline::new(signal, body, Grain::Item, &mut |_| 0);
     if body.len() <= bytes_max {
         return parts(signal, body, &outline);
     }
     let mut buckets = Vec::with_capacity(outline.leaves.len());
-    let mut previous: Option<&Leaf> = None;
+    let mut previous: Option<&LeafItem> = None;
     let (mut bucket, mut bytes) = (0, 0);
     for leaf in &outline.leaves {
         let mut growth = outline.growth(previous, leaf);
@@ -83,7 +83,7 @@ pub fn split_bytes(signal: Signal, body: &Bytes, bytes_max: usize) -> Vec<Part> 
 }
 
 /// Builds one part per run of leaves in the same bucket. A single part is the original request.
-fn parts(signal: Signal, body: &Bytes, outline: &Outline<'_>) -> Vec<Part> {
+fn parts(signal: Signal, body: &Bytes, outline: &RequestOutline<'_>) -> Vec<Part> {
     match (outline.leaves.first(), outline.leaves.last()) {
         (Some(first), Some(last)) if first.bucket == last.bucket => vec![Part {
             bucket: first.bucket,
@@ -94,7 +94,7 @@ fn parts(signal: Signal, body: &Bytes, outline: &Outline<'_>) -> Vec<Part> {
     }
 }
 
-fn assemble(signal: Signal, outline: &Outline<'_>) -> Vec<Part> {
+fn assemble(signal: Signal, outline: &RequestOutline<'_>) -> Vec<Part> {
     outline
         .leaves
         .chunk_by(|one, next| one.bucket == next.bucket)

@@ -13,7 +13,7 @@ use opentelemetry_proto::tonic::{
 
 use crate::{
     Budget, Signal,
-    json::{JsonError, Parser},
+    json::{JsonError, JsonParser},
     lenient::{self, SECOND},
     translate::{ElementCounter, FormatError, RequestBuilder, attribute},
 };
@@ -53,13 +53,13 @@ pub struct Events {
 /// A rejected request, with Splunk's status code and message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HecError {
-    reason: Reason,
+    reason: HecErrorKind,
     /// Index of the invalid event, starting at 0.
     event: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Reason {
+enum HecErrorKind {
     NoData,
     Format(FormatError),
     EventMissing,
@@ -70,28 +70,28 @@ enum Reason {
 impl HecError {
     /// Whether translation stopped at [`Budget::heap`]. It may succeed with a larger budget.
     pub fn is_memory_limit(&self) -> bool {
-        matches!(&self.reason, Reason::Format(error) if error.is_memory_limit())
+        matches!(&self.reason, HecErrorKind::Format(error) if error.is_memory_limit())
     }
 
     /// The HEC status code.
     pub fn code(&self) -> u32 {
         match self.reason {
-            Reason::NoData => 5,
-            Reason::Format(_) => 6,
-            Reason::EventMissing => 12,
-            Reason::EventBlank => 13,
-            Reason::Fields => 15,
+            HecErrorKind::NoData => 5,
+            HecErrorKind::Format(_) => 6,
+            HecErrorKind::EventMissing => 12,
+            HecErrorKind::EventBlank => 13,
+            HecErrorKind::Fields => 15,
         }
     }
 
     /// The HEC status message.
     pub fn text(&self) -> &'static str {
         match self.reason {
-            Reason::NoData => "No data",
-            Reason::Format(_) => "Invalid data format",
-            Reason::EventMissing => "Event field is required",
-            Reason::EventBlank => "Event field cannot be blank",
-            Reason::Fields => "Error in handling indexed fields",
+            HecErrorKind::NoData => "No data",
+            HecErrorKind::Format(_) => "Invalid data format",
+            HecErrorKind::EventMissing => "Event field is required",
+            HecErrorKind::EventBlank => "Event field cannot be blank",
+            HecErrorKind::Fields => "Error in handling indexed fields",
         }
     }
 
@@ -105,7 +105,7 @@ impl fmt::Display for HecError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} in event {}", self.text(), self.event)?;
         match &self.reason {
-            Reason::Format(why) => write!(formatter, ": {why}"),
+            HecErrorKind::Format(why) => write!(formatter, ": {why}"),
             _ => Ok(()),
         }
     }
@@ -119,13 +119,13 @@ impl From<HecError> for FormatError {
     }
 }
 
-impl From<FormatError> for Reason {
+impl From<FormatError> for HecErrorKind {
     fn from(error: FormatError) -> Self {
         Self::Format(error)
     }
 }
 
-impl From<JsonError> for Reason {
+impl From<JsonError> for HecErrorKind {
     fn from(error: JsonError) -> Self {
         Self::Format(error.into())
     }
@@ -133,7 +133,7 @@ impl From<JsonError> for Reason {
 
 /// An event.
 #[derive(Debug, Default)]
-struct Event {
+struct HecEvent {
     /// Host, source, sourcetype and index.
     origin: [String; 4],
     /// Unix nanoseconds.
@@ -154,7 +154,7 @@ pub fn events(
 ) -> Result<Events, HecError> {
     let fail = |event| move |reason| HecError { reason, event };
     let body = String::from_utf8_lossy(body);
-    let mut parser = Parser::new(body.as_bytes()).map_err(|error| fail(0)(error.into()))?;
+    let mut parser = JsonParser::new(body.as_bytes()).map_err(|error| fail(0)(error.into()))?;
     let mut elements = ElementCounter::new(budget);
     let (mut items, mut has_others, mut count) = (RequestBuilder::new(budget), false, 0);
     let is_list = parser.peek() == Some(b'[');
@@ -172,7 +172,7 @@ pub fn events(
             break;
         }
         elements.release();
-        let event = Event::read(&mut parser, &mut elements).map_err(fail(count))?;
+        let event = HecEvent::read(&mut parser, &mut elements).map_err(fail(count))?;
         let is_metric = event.is_metric();
         if is_metric != (signal == Signal::Metrics) {
             has_others = true;
@@ -187,7 +187,7 @@ pub fn events(
     }
     parser.end().map_err(|error| fail(count)(error.into()))?;
     if count == 0 {
-        return Err(fail(0)(Reason::NoData));
+        return Err(fail(0)(HecErrorKind::NoData));
     }
     let translated = items.into_translated();
     Ok(Events {
@@ -216,12 +216,12 @@ pub fn raw(
     let lines = lines.chain((!by_line).then_some(&*text));
     let mut lines = lines.filter(|line| !line.is_empty()).peekable();
     if lines.peek().is_none() {
-        return Err(fail(Reason::NoData));
+        return Err(fail(HecErrorKind::NoData));
     }
-    let event = Event {
+    let event = HecEvent {
         origin,
         time,
-        ..Event::default()
+        ..HecEvent::default()
     };
     let translate = || {
         let mut elements = ElementCounter::new(budget);
@@ -238,8 +238,11 @@ pub fn raw(
     translate().map_err(|error: FormatError| fail(error.into()))
 }
 
-impl Event {
-    fn read(parser: &mut Parser<'_>, elements: &mut ElementCounter) -> Result<Self, Reason> {
+impl HecEvent {
+    fn read(
+        parser: &mut JsonParser<'_>,
+        elements: &mut ElementCounter,
+    ) -> Result<Self, HecErrorKind> {
         elements.count()?;
         let mut event = Self::default();
         parser.open(b'{', "an object")?;
@@ -264,7 +267,7 @@ impl Event {
             }
         }
         if event.fields.iter().any(|(_, value)| is_nested(value)) {
-            Err(Reason::Fields)
+            Err(HecErrorKind::Fields)
         } else {
             Ok(event)
         }
@@ -301,10 +304,16 @@ impl Event {
         }
     }
 
-    fn add_record(mut self, items: &mut RequestBuilder, options: &Options) -> Result<(), Reason> {
+    fn add_record(
+        mut self,
+        items: &mut RequestBuilder,
+        options: &Options,
+    ) -> Result<(), HecErrorKind> {
         let body = match self.event.take() {
-            None => return Err(Reason::EventMissing),
-            Some(Value::StringValue(text)) if text.is_empty() => return Err(Reason::EventBlank),
+            None => return Err(HecErrorKind::EventMissing),
+            Some(Value::StringValue(text)) if text.is_empty() => {
+                return Err(HecErrorKind::EventBlank);
+            }
             Some(body) => body,
         };
         let fields = std::mem::take(&mut self.fields).into_iter();
@@ -422,7 +431,7 @@ fn number_of(value: &Value) -> Option<number_data_point::Value> {
 }
 
 /// Reads a Unix timestamp from a number or string, as nanoseconds.
-fn time(parser: &mut Parser<'_>) -> Result<Option<u64>, Reason> {
+fn time(parser: &mut JsonParser<'_>) -> Result<Option<u64>, HecErrorKind> {
     if parser.null()? {
         return Ok(None);
     }
@@ -458,10 +467,10 @@ pub fn nanoseconds(text: &str) -> Option<u64> {
 
 /// Reads any value. Returns `None` for `null`.
 fn value(
-    parser: &mut Parser<'_>,
+    parser: &mut JsonParser<'_>,
     elements: &mut ElementCounter,
     levels: u32,
-) -> Result<Option<Value>, Reason> {
+) -> Result<Option<Value>, HecErrorKind> {
     elements.count()?;
     if parser.null()? {
         return Ok(None);
@@ -502,10 +511,10 @@ fn value(
 
 /// Reads the non-null members of an object.
 fn object(
-    parser: &mut Parser<'_>,
+    parser: &mut JsonParser<'_>,
     elements: &mut ElementCounter,
     levels: u32,
-) -> Result<Vec<(String, Value)>, Reason> {
+) -> Result<Vec<(String, Value)>, HecErrorKind> {
     parser.open(b'{', "an object")?;
     let (mut members, mut first) = (Vec::new(), true);
     while let Some(key) = parser.key(first)? {

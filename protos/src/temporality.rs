@@ -7,7 +7,7 @@ mod totals;
 
 use std::collections::BTreeMap;
 
-pub use deltas::{Deltas, First, Parts};
+pub use deltas::{Deltas, First, SentDeltas};
 pub use starts::{Begin, Starts};
 pub use totals::{AppliedDeltas, Totals};
 
@@ -53,7 +53,7 @@ pub struct Converted {
 }
 
 /// The outcome for one point.
-enum Outcome {
+enum PointOutcome {
     /// It is unchanged.
     Kept,
     Changed(Vec<u8>),
@@ -66,7 +66,7 @@ fn convert(
     body: &[u8],
     to: Option<i32>,
     chosen: impl Fn(Metric<'_>) -> bool,
-    mut point: impl FnMut(DataPoint<'_>, Vec<u8>) -> Outcome,
+    mut point: impl FnMut(DataPoint<'_>, Vec<u8>) -> PointOutcome,
 ) -> Converted {
     let mut dropped = BTreeMap::new();
     let body = edit(Signal::Metrics, body, |resource| {
@@ -85,9 +85,11 @@ fn convert(
                 all.sort_by_key(|point| point.time_unix_nano());
                 for found in all {
                     match point(found, series(&place, found)) {
-                        Outcome::Kept => write_bytes(&mut points, POINTS, found.bytes()),
-                        Outcome::Changed(changed) => write_bytes(&mut points, POINTS, &changed),
-                        Outcome::Dropped(reason) => *dropped.entry(reason).or_default() += 1,
+                        PointOutcome::Kept => write_bytes(&mut points, POINTS, found.bytes()),
+                        PointOutcome::Changed(changed) => {
+                            write_bytes(&mut points, POINTS, &changed)
+                        }
+                        PointOutcome::Dropped(reason) => *dropped.entry(reason).or_default() += 1,
                     }
                 }
                 match (points.is_empty(), data(metric, to)) {

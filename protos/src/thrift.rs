@@ -16,7 +16,7 @@ pub enum Protocol {
 
 /// A Thrift value type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ThriftType {
     Bool,
     Byte,
     I16,
@@ -31,14 +31,14 @@ pub(crate) enum Kind {
 
 /// A cursor. Each method consumes the next value.
 #[derive(Debug)]
-pub(crate) struct Reader<'a> {
+pub(crate) struct ThriftReader<'a> {
     protocol: Protocol,
     rest: &'a [u8],
     /// The boolean that the compact protocol stores in a field header.
     flag: Option<bool>,
 }
 
-impl Kind {
+impl ThriftType {
     fn new(protocol: Protocol, code: u8) -> Result<Self, FormatError> {
         Ok(match (protocol, code) {
             (Protocol::Binary, 2) | (Protocol::Compact, 1 | 2) => Self::Bool,
@@ -60,7 +60,7 @@ impl Kind {
     }
 }
 
-impl<'a> Reader<'a> {
+impl<'a> ThriftReader<'a> {
     pub(crate) fn new(protocol: Protocol, bytes: &'a [u8]) -> Self {
         Self {
             protocol,
@@ -99,14 +99,14 @@ impl<'a> Reader<'a> {
     /// skipped.
     pub(crate) fn fields(
         &mut self,
-        mut take: impl FnMut(&mut Self, i16, Kind) -> Result<bool, FormatError>,
+        mut take: impl FnMut(&mut Self, i16, ThriftType) -> Result<bool, FormatError>,
     ) -> Result<(), FormatError> {
         self.each_field(&mut take, LEVELS)
     }
 
     fn each_field(
         &mut self,
-        take: &mut dyn FnMut(&mut Self, i16, Kind) -> Result<bool, FormatError>,
+        take: &mut dyn FnMut(&mut Self, i16, ThriftType) -> Result<bool, FormatError>,
         levels: u32,
     ) -> Result<(), FormatError> {
         let mut number = 0;
@@ -128,8 +128,8 @@ impl<'a> Reader<'a> {
                     head & 15
                 }
             };
-            let kind = Kind::new(self.protocol, code)?;
-            if self.protocol == Protocol::Compact && kind == Kind::Bool {
+            let kind = ThriftType::new(self.protocol, code)?;
+            if self.protocol == Protocol::Compact && kind == ThriftType::Bool {
                 self.flag = Some(code == 1);
             }
             if !take(self, number, kind)? {
@@ -140,7 +140,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a list header: element type and length.
-    pub(crate) fn list(&mut self) -> Result<(Kind, usize), FormatError> {
+    pub(crate) fn list(&mut self) -> Result<(ThriftType, usize), FormatError> {
         let head = self.byte()?;
         let (code, length) = match self.protocol {
             Protocol::Binary => (head, self.i32()?),
@@ -153,7 +153,7 @@ impl<'a> Reader<'a> {
             .ok()
             .filter(|length| *length <= self.rest.len());
         Ok((
-            Kind::new(self.protocol, code)?,
+            ThriftType::new(self.protocol, code)?,
             length.ok_or_else(unexpected_end)?,
         ))
     }
@@ -165,7 +165,7 @@ impl<'a> Reader<'a> {
     ) -> Result<(), FormatError> {
         match self.list()? {
             (_, 0) => Ok(()),
-            (Kind::Struct, length) => (0..length).try_for_each(|_| take(self)),
+            (ThriftType::Struct, length) => (0..length).try_for_each(|_| take(self)),
             _ => Err(FormatError::new(
                 "invalid thrift: expected a list of structs",
             )),
@@ -194,13 +194,13 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an integer of any width.
-    pub(crate) fn integer(&mut self, kind: Kind) -> Result<i64, FormatError> {
+    pub(crate) fn integer(&mut self, kind: ThriftType) -> Result<i64, FormatError> {
         match (kind, self.protocol) {
-            (Kind::Byte, _) => Ok(i8::from_le_bytes(self.array()?).into()),
-            (Kind::I16, _) => self.i16().map(i64::from),
-            (Kind::I32, _) => self.i32().map(i64::from),
-            (Kind::I64, Protocol::Binary) => Ok(i64::from_be_bytes(self.array()?)),
-            (Kind::I64, Protocol::Compact) => self.zigzag(),
+            (ThriftType::Byte, _) => Ok(i8::from_le_bytes(self.array()?).into()),
+            (ThriftType::I16, _) => self.i16().map(i64::from),
+            (ThriftType::I32, _) => self.i32().map(i64::from),
+            (ThriftType::I64, Protocol::Binary) => Ok(i64::from_be_bytes(self.array()?)),
+            (ThriftType::I64, Protocol::Compact) => self.zigzag(),
             _ => Err(FormatError::new("invalid thrift: expected an integer")),
         }
     }
@@ -225,23 +225,25 @@ impl<'a> Reader<'a> {
         Ok(String::from_utf8_lossy(self.bytes()?).into_owned())
     }
 
-    fn skip(&mut self, kind: Kind, levels: u32) -> Result<(), FormatError> {
+    fn skip(&mut self, kind: ThriftType, levels: u32) -> Result<(), FormatError> {
         let Some(inner) = levels.checked_sub(1) else {
             return Err(FormatError::new(format!(
                 "more than {LEVELS} levels of nesting"
             )));
         };
         match kind {
-            Kind::Bool => self.bool().map(drop),
-            Kind::Byte | Kind::I16 | Kind::I32 | Kind::I64 => self.integer(kind).map(drop),
-            Kind::Double => self.double().map(drop),
-            Kind::Bytes => self.bytes().map(drop),
-            Kind::Struct => self.each_field(&mut |_, _, _| Ok(false), inner),
-            Kind::List => {
+            ThriftType::Bool => self.bool().map(drop),
+            ThriftType::Byte | ThriftType::I16 | ThriftType::I32 | ThriftType::I64 => {
+                self.integer(kind).map(drop)
+            }
+            ThriftType::Double => self.double().map(drop),
+            ThriftType::Bytes => self.bytes().map(drop),
+            ThriftType::Struct => self.each_field(&mut |_, _, _| Ok(false), inner),
+            ThriftType::List => {
                 let (kind, length) = self.list()?;
                 (0..length).try_for_each(|_| self.skip(kind, inner))
             }
-            Kind::Map => self.skip_map(inner),
+            ThriftType::Map => self.skip_map(inner),
         }
     }
 
@@ -257,7 +259,7 @@ impl<'a> Reader<'a> {
             },
         };
         let length = length.filter(|length| *length <= self.rest.len() as u64);
-        let [keys, values] = [keys, values].map(|code| Kind::new(self.protocol, code));
+        let [keys, values] = [keys, values].map(|code| ThriftType::new(self.protocol, code));
         let (keys, values) = (keys?, values?);
         (0..length.ok_or_else(unexpected_end)?).try_for_each(|_| {
             self.skip(keys, levels)?;

@@ -8,7 +8,7 @@ use opentelemetry_proto::tonic::{
 };
 use prost::Message;
 
-use crate::{Budget, Reason, WireError, field, json::JsonError, varint};
+use crate::{Budget, WireError, WireErrorKind, field, json::JsonError, varint};
 
 /// A payload cannot be translated to OTLP.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -66,7 +66,8 @@ impl From<JsonError> for FormatError {
 
 impl From<WireError> for FormatError {
     fn from(error: WireError) -> Self {
-        Self::new(error.to_string()).memory_limit_if(matches!(error.reason(), Reason::Heap(_)))
+        Self::new(error.to_string())
+            .memory_limit_if(matches!(error.reason(), WireErrorKind::Heap(_)))
     }
 }
 

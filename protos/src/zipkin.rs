@@ -113,7 +113,7 @@ pub fn translate(
 
 /// A network endpoint.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Endpoint {
+struct ZipkinEndpoint {
     service: String,
     ipv4: Option<IpAddr>,
     ipv6: Option<IpAddr>,
@@ -130,13 +130,13 @@ struct ZipkinSpan {
     kind: SpanKind,
     timestamp: u64,
     duration: u64,
-    local: Endpoint,
-    remote: Endpoint,
+    local: ZipkinEndpoint,
+    remote: ZipkinEndpoint,
     annotations: Vec<(u64, String)>,
     tags: Vec<(String, String)>,
 }
 
-impl Endpoint {
+impl ZipkinEndpoint {
     /// Adds the address and port under the given attribute names.
     fn describe(&self, attributes: &mut AttributeMap, [ip, port]: [&str; 2]) {
         for address in self.ipv4.iter().chain(&self.ipv6) {

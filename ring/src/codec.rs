@@ -45,7 +45,7 @@ const GENERATIONS_MAX: usize = 2;
 /// Converts between chitchat messages and bytes, and tracks the format of each peer.
 #[derive(Debug, Default)]
 pub struct MessageCodec {
-    formats: HashMap<SocketAddr, Format>,
+    formats: HashMap<SocketAddr, WireFormat>,
 }
 
 /// A message that is ready to be encrypted.
@@ -58,7 +58,7 @@ pub struct EncodedMessage {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Format {
+enum WireFormat {
     Current,
     Legacy,
 }
@@ -69,14 +69,14 @@ impl MessageCodec {
         let format = self.formats.get(&to).copied();
         let mut bytes = message.serialize_to_vec();
         bytes.extend_from_slice(MARKER);
-        if format == Some(Format::Current)
+        if format == Some(WireFormat::Current)
             && bytes.len() > SAFE_MESSAGE_BYTES_MAX
             && let Ok(compressed) = zstd::bulk::compress(&bytes, ZSTD_LEVEL)
             && compressed.len() < bytes.len()
         {
             bytes = compressed;
         }
-        let is_legacy = format == Some(Format::Legacy);
+        let is_legacy = format == Some(WireFormat::Legacy);
         EncodedMessage { bytes, is_legacy }
     }
 
@@ -91,7 +91,7 @@ impl MessageCodec {
         mut bytes: Vec<u8>,
     ) -> anyhow::Result<Option<ChitchatMessage>> {
         if bytes.starts_with(LEGACY_MAGIC) {
-            self.record(from, Format::Legacy);
+            self.record(from, WireFormat::Legacy);
             return Ok(None);
         }
         if bytes.starts_with(ZSTD_MAGIC) {
@@ -102,15 +102,15 @@ impl MessageCodec {
         let mut rest = &bytes[..];
         let message = ChitchatMessage::deserialize(&mut rest)?;
         let format = if rest.starts_with(MARKER) {
-            Format::Current
+            WireFormat::Current
         } else {
-            Format::Legacy
+            WireFormat::Legacy
         };
         self.record(from, format);
         Ok(Some(message))
     }
 
-    fn record(&mut self, address: SocketAddr, format: Format) {
+    fn record(&mut self, address: SocketAddr, format: WireFormat) {
         if self.formats.len() >= PEERS_MAX && !self.formats.contains_key(&address) {
             // Each peer's next message restores its entry.
             self.formats.clear();
@@ -255,7 +255,7 @@ mod tests {
     fn format_table_is_bounded() {
         let mut codec = MessageCodec::default();
         for port in 0..=PEERS_MAX as u16 {
-            codec.record(SocketAddr::new(PEER.ip(), port), Format::Current);
+            codec.record(SocketAddr::new(PEER.ip(), port), WireFormat::Current);
         }
         assert!(codec.formats.len() <= PEERS_MAX);
     }

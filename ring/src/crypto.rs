@@ -64,12 +64,12 @@ pub struct Encryptor {
 /// Authenticates, decrypts and reassembles the datagrams of other members.
 #[derive(Default)]
 pub struct Decryptor {
-    senders: HashMap<Session, Sender>,
+    senders: HashMap<Session, RemoteSession>,
     incomplete: u64,
 }
 
 /// The state of one remote session.
-struct Sender {
+struct RemoteSession {
     window: ReplayWindow,
     last_seen: Duration,
     /// The message being reassembled.
@@ -84,7 +84,7 @@ struct PartialMessage {
 
 /// The reason a datagram was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rejected {
+pub enum DatagramRejection {
     /// It has an unknown format, or was not encrypted with a key of the key ring.
     Unauthenticated,
     /// It is a duplicate, or is older than the replay window.
@@ -99,7 +99,7 @@ pub enum Rejected {
 }
 
 /// The plaintext header of a datagram.
-struct Header {
+struct DatagramHeader {
     session: Session,
     number: u64,
     clock: Duration,
@@ -206,15 +206,15 @@ impl Decryptor {
         keys: &KeyRing,
         clock: Duration,
         datagram: &[u8],
-    ) -> Result<Option<Vec<u8>>, Rejected> {
-        let (header, bytes) = unseal(keys, datagram).ok_or(Rejected::Unauthenticated)?;
+    ) -> Result<Option<Vec<u8>>, DatagramRejection> {
+        let (header, bytes) = unseal(keys, datagram).ok_or(DatagramRejection::Unauthenticated)?;
         if header.parts == 0 || usize::from(header.parts) > PARTS_MAX || header.part >= header.parts
         {
-            return Err(Rejected::Malformed);
+            return Err(DatagramRejection::Malformed);
         }
         let sender = self.sender(&header, clock)?;
         if !sender.window.insert(header.number) {
-            return Err(Rejected::Replayed);
+            return Err(DatagramRejection::Replayed);
         }
         sender.last_seen = clock;
         if header.parts == 1 {
@@ -230,11 +230,15 @@ impl Decryptor {
         self.incomplete
     }
 
-    fn sender(&mut self, header: &Header, clock: Duration) -> Result<&mut Sender, Rejected> {
+    fn sender(
+        &mut self,
+        header: &DatagramHeader,
+        clock: Duration,
+    ) -> Result<&mut RemoteSession, DatagramRejection> {
         if !self.senders.contains_key(&header.session) {
             let off = clock.abs_diff(header.clock);
             if off > CLOCK_TOLERANCE {
-                return Err(Rejected::Clock { off });
+                return Err(DatagramRejection::Clock { off });
             }
             if self.senders.len() >= SESSIONS_MAX {
                 self.evict_oldest();
@@ -243,7 +247,7 @@ impl Decryptor {
         Ok(self
             .senders
             .entry(header.session)
-            .or_insert_with(|| Sender {
+            .or_insert_with(|| RemoteSession {
                 window: ReplayWindow::default(),
                 last_seen: clock,
                 partial: None,
@@ -261,10 +265,10 @@ impl Decryptor {
     }
 }
 
-impl Sender {
+impl RemoteSession {
     /// Adds a part, and returns the message if it is complete. A part of a newer message abandons
     /// the current one, which the second value reports.
-    fn join(&mut self, header: &Header, bytes: Vec<u8>) -> (Option<Vec<u8>>, bool) {
+    fn join(&mut self, header: &DatagramHeader, bytes: Vec<u8>) -> (Option<Vec<u8>>, bool) {
         let Some(first) = header.number.checked_sub(u64::from(header.part)) else {
             return (None, false);
         };
@@ -310,7 +314,7 @@ fn nonce(datagram: &[u8]) -> XNonce {
     nonce
 }
 
-fn unseal(keys: &KeyRing, datagram: &[u8]) -> Option<(Header, Vec<u8>)> {
+fn unseal(keys: &KeyRing, datagram: &[u8]) -> Option<(DatagramHeader, Vec<u8>)> {
     if datagram.len() < HEADER + TAG || datagram[0] != VERSION {
         return None;
     }
@@ -324,7 +328,7 @@ fn unseal(keys: &KeyRing, datagram: &[u8]) -> Option<(Header, Vec<u8>)> {
         .with_id(id)
         .find_map(|key| key.cipher.decrypt(&nonce(header), payload()).ok())?;
     let number = |at: usize| header[at..at + 8].try_into().ok().map(u64::from_be_bytes);
-    let header = Header {
+    let header = DatagramHeader {
         session: header[5..21].try_into().ok()?,
         number: number(21)?,
         clock: Duration::from_millis(number(29)?),
@@ -336,7 +340,7 @@ fn unseal(keys: &KeyRing, datagram: &[u8]) -> Option<(Header, Vec<u8>)> {
 
 // === impl Rejected ===
 
-impl fmt::Display for Rejected {
+impl fmt::Display for DatagramRejection {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unauthenticated => formatter.write_str(
@@ -353,7 +357,7 @@ impl fmt::Display for Rejected {
     }
 }
 
-impl std::error::Error for Rejected {}
+impl std::error::Error for DatagramRejection {}
 
 #[cfg(test)]
 mod tests {
@@ -399,7 +403,7 @@ mod tests {
                 assert_eq!(opened.iter().flatten().count(), 0);
                 for datagram in &datagrams {
                     let again = decryptor.open(&keys, NOW, datagram);
-                    assert_eq!(again, Err(Rejected::Replayed));
+                    assert_eq!(again, Err(DatagramRejection::Replayed));
                 }
             }
         }
@@ -447,7 +451,7 @@ mod tests {
         }
         let datagram = one(&mut Encryptor::new(), &stages[0], b"hello");
         let opened = Decryptor::default().open(&stages[3], NOW, &datagram);
-        assert_eq!(opened, Err(Rejected::Unauthenticated));
+        assert_eq!(opened, Err(DatagramRejection::Unauthenticated));
     }
 
     #[test]
@@ -459,7 +463,7 @@ mod tests {
         let off = late - NOW;
         assert_eq!(
             decryptor.open(&keys, late, &datagram),
-            Err(Rejected::Clock { off })
+            Err(DatagramRejection::Clock { off })
         );
         assert!(decryptor.senders.is_empty());
         decryptor.open(&keys, NOW, &datagram).unwrap();
@@ -498,14 +502,14 @@ mod tests {
             let at = at % datagram.len();
             datagram[at] ^= 1 << bit;
             let opened = Decryptor::default().open(&keys, NOW, &datagram);
-            prop_assert_eq!(opened, Err(Rejected::Unauthenticated));
+            prop_assert_eq!(opened, Err(DatagramRejection::Unauthenticated));
         }
 
         #[test]
         fn noise_is_dropped(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let keys = KeyRing::of(&Key::generate());
             let opened = Decryptor::default().open(&keys, NOW, &bytes);
-            prop_assert_eq!(opened, Err(Rejected::Unauthenticated));
+            prop_assert_eq!(opened, Err(DatagramRejection::Unauthenticated));
         }
     }
 }

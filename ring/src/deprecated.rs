@@ -14,6 +14,10 @@ pub type Opener = Decryptor;
 #[deprecated(note = "renamed to `EncryptedUdp`")]
 pub type SealedUdp = EncryptedUdp;
 
+/// Former name of [`DatagramRejection`](crate::DatagramRejection).
+#[deprecated = "renamed to `DatagramRejection`"]
+pub type Rejected = crate::DatagramRejection;
+
 impl Ring {
     /// Equivalent to [`Ring::new`].
     #[deprecated(note = "use `Ring::new`")]

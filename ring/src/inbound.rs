@@ -19,10 +19,10 @@ use crate::{Socket, Transport, transport::WARN_INTERVAL};
 /// to record who sends messages while this member joins.
 pub(crate) struct InboundFilter {
     transport: Box<dyn Transport>,
-    shared: Arc<Shared>,
+    shared: Arc<FilterState>,
 }
 
-struct Shared {
+struct FilterState {
     cluster: String,
     foreign: AtomicU64,
     /// `None` once the member has joined.
@@ -31,13 +31,13 @@ struct Shared {
 
 struct FilteredSocket {
     socket: Box<dyn Socket>,
-    shared: Arc<Shared>,
+    shared: Arc<FilterState>,
     warned_at: Option<Instant>,
 }
 
 impl InboundFilter {
     pub(crate) fn new(transport: impl Transport, cluster: &str) -> Self {
-        let shared = Shared {
+        let shared = FilterState {
             cluster: cluster.to_owned(),
             foreign: AtomicU64::new(0),
             senders: Mutex::new(Some(HashSet::new())),
@@ -63,7 +63,7 @@ impl InboundFilter {
     }
 }
 
-impl Shared {
+impl FilterState {
     fn senders(&self) -> MutexGuard<'_, Option<HashSet<SocketAddr>>> {
         self.senders.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -34,8 +34,8 @@ pub use chitchat::transport::{Socket, Transport};
 pub use cluster::{Cluster, Error, LEAVE_NOTICE, NAME_BYTES_MAX, Options};
 pub use codec::{EncodedMessage, MessageCodec};
 pub use crypto::{
-    CLOCK_TOLERANCE, Decryptor, Encryptor, MESSAGE_BYTES_MAX, Rejected, SAFE_DATAGRAM_BYTES_MAX,
-    SESSIONS_MAX,
+    CLOCK_TOLERANCE, DatagramRejection, Decryptor, Encryptor, MESSAGE_BYTES_MAX,
+    SAFE_DATAGRAM_BYTES_MAX, SESSIONS_MAX,
 };
 pub use deprecated::*;
 pub use key::{KEYS_MAX, Key, KeyError, KeyRing};

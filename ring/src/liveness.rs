@@ -22,13 +22,13 @@ const UPDATE_GAP_MAX: Duration = Duration::from_secs(1);
 
 /// Heartbeat history of every process that chitchat knows.
 pub(crate) struct LivenessTracker {
-    histories: HashMap<ChitchatId, History>,
+    histories: HashMap<ChitchatId, HeartbeatHistory>,
     updated_at: Instant,
     /// Running time since the tracker was created, excluding stalls.
     uptime: Duration,
 }
 
-struct History {
+struct HeartbeatHistory {
     heartbeat: Heartbeat,
     first_seen: Duration,
     last_heartbeat: Duration,
@@ -66,12 +66,15 @@ impl LivenessTracker {
         self.histories.retain(|id, _| states.contains_key(id));
         let live: HashSet<&ChitchatId> = chitchat.live_nodes().collect();
         let observe = |(id, state): (&'a ChitchatId, &'a NodeState)| {
-            let history = self.histories.entry(id.clone()).or_insert(History {
-                heartbeat: state.heartbeat(),
-                first_seen: uptime,
-                last_heartbeat: uptime,
-                was_alive: false,
-            });
+            let history = self
+                .histories
+                .entry(id.clone())
+                .or_insert(HeartbeatHistory {
+                    heartbeat: state.heartbeat(),
+                    first_seen: uptime,
+                    last_heartbeat: uptime,
+                    was_alive: false,
+                });
             if state.heartbeat() > history.heartbeat {
                 history.heartbeat = state.heartbeat();
                 history.last_heartbeat = uptime;

@@ -36,7 +36,7 @@ pub struct RingKey(u64);
 pub struct Ring {
     /// Sorted and deduplicated.
     members: Vec<String>,
-    points: Arc<HashRing<Point, BuildHasherDefault<IdentityHasher>>>,
+    points: Arc<HashRing<VirtualNode, BuildHasherDefault<IdentityHasher>>>,
     /// The owner of each slice.
     slices: Arc<[u16]>,
     pins: Pins,
@@ -46,7 +46,7 @@ pub struct Ring {
 
 /// A virtual node.
 #[derive(Clone, Copy, Debug)]
-struct Point {
+struct VirtualNode {
     place: u64,
     member: u32,
 }
@@ -109,7 +109,7 @@ impl Ring {
         for (member, name) in (0..).zip(&members) {
             points.extend((0..VIRTUAL_NODES).map(|number| {
                 let place = xxh3_64_with_seed(name.as_bytes(), u64::from(number));
-                Point { place, member }
+                VirtualNode { place, member }
             }));
         }
         points.sort_unstable_by_key(|point| (point.place, point.member));
@@ -180,8 +180,8 @@ impl Ring {
 }
 
 /// Builds the lookup table from sorted points.
-fn slices(points: &[Point]) -> Arc<[u16]> {
-    let slice_of = |point: &Point| point.place >> (u64::BITS - SLICES);
+fn slices(points: &[VirtualNode]) -> Arc<[u16]> {
+    let slice_of = |point: &VirtualNode| point.place >> (u64::BITS - SLICES);
     let mut next = 0;
     let owner = |slice: u64| {
         while points
@@ -206,7 +206,7 @@ impl PartialEq for Ring {
 
 // === Hashing ===
 
-impl Hash for Point {
+impl Hash for VirtualNode {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_u64(self.place);
     }

@@ -61,11 +61,11 @@ pub(crate) struct Supervisor {
     transport: InboundFilter,
     /// Write-locked during a restart, so that no update goes to the instance being replaced.
     handle: RwLock<ChitchatHandle>,
-    status: Mutex<Status>,
+    status: Mutex<GossipStatus>,
 }
 
 #[derive(Default)]
-struct Status {
+struct GossipStatus {
     health: Health,
     is_digest_large: bool,
 }
@@ -185,7 +185,7 @@ impl Supervisor {
         status.is_digest_large = is_large;
     }
 
-    fn status(&self) -> MutexGuard<'_, Status> {
+    fn status(&self) -> MutexGuard<'_, GossipStatus> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

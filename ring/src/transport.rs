@@ -20,7 +20,7 @@ use tokio::{net::UdpSocket, time::Instant};
 
 use crate::{
     MessageCodec, Socket, Transport,
-    crypto::{DATAGRAM_BYTES_MAX, Decryptor, Encryptor, Rejected},
+    crypto::{DATAGRAM_BYTES_MAX, DatagramRejection, Decryptor, Encryptor},
     key::KeyRing,
 };
 
@@ -33,17 +33,17 @@ const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
 /// A UDP transport that encrypts outgoing messages and drops datagrams that fail authentication.
 #[derive(Clone, Debug)]
 pub struct EncryptedUdp {
-    shared: Arc<Shared>,
+    shared: Arc<TransportState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct TransportState {
     keys: RwLock<KeyRing>,
-    metrics: Metrics,
+    metrics: TransportMetrics,
 }
 
 #[derive(Debug, Default)]
-struct Metrics {
+struct TransportMetrics {
     sent_bytes: AtomicU64,
     received_bytes: AtomicU64,
     sent_datagrams: AtomicU64,
@@ -82,8 +82,8 @@ pub struct Counts {
 }
 
 struct EncryptedSocket {
-    shared: Arc<Shared>,
-    warned_at: HashMap<Discriminant<Rejected>, Instant>,
+    shared: Arc<TransportState>,
+    warned_at: HashMap<Discriminant<DatagramRejection>, Instant>,
     socket: UdpSocket,
     is_ipv6: bool,
     codec: MessageCodec,
@@ -97,9 +97,9 @@ struct EncryptedSocket {
 impl EncryptedUdp {
     /// Creates a transport that uses `keys`.
     pub fn new(keys: KeyRing) -> Self {
-        let shared = Shared {
+        let shared = TransportState {
             keys: RwLock::new(keys),
-            metrics: Metrics::default(),
+            metrics: TransportMetrics::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -164,7 +164,7 @@ fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket.into())
 }
 
-impl Shared {
+impl TransportState {
     fn keys(&self) -> RwLockReadGuard<'_, KeyRing> {
         self.keys.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -185,8 +185,8 @@ impl EncryptedSocket {
         metrics.incomplete.fetch_add(abandoned, Ordering::Relaxed);
         match plaintext {
             Ok(bytes) => self.codec.decode(from, bytes?).unwrap_or_else(|error| {
-                let detail = format!("{}: {error:#}", Rejected::Malformed);
-                self.reject(from, Rejected::Malformed, &detail);
+                let detail = format!("{}: {error:#}", DatagramRejection::Malformed);
+                self.reject(from, DatagramRejection::Malformed, &detail);
                 None
             }),
             Err(reason) => {
@@ -196,19 +196,21 @@ impl EncryptedSocket {
         }
     }
 
-    fn reject(&mut self, from: SocketAddr, reason: Rejected, detail: &dyn fmt::Display) {
+    fn reject(&mut self, from: SocketAddr, reason: DatagramRejection, detail: &dyn fmt::Display) {
         let metrics = &self.shared.metrics;
         let counter = match reason {
-            Rejected::Unauthenticated => &metrics.unauthenticated,
-            Rejected::Replayed => &metrics.replayed,
-            Rejected::Clock { .. } => &metrics.clock,
-            Rejected::Malformed => &metrics.malformed,
+            DatagramRejection::Unauthenticated => &metrics.unauthenticated,
+            DatagramRejection::Replayed => &metrics.replayed,
+            DatagramRejection::Clock { .. } => &metrics.clock,
+            DatagramRejection::Malformed => &metrics.malformed,
         };
         add(counter, 1);
         let kind = std::mem::discriminant(&reason);
         let warned_at = self.warned_at.get(&kind);
         // Healthy networks duplicate a datagram now and then.
-        if reason != Rejected::Replayed && warned_at.is_none_or(|at| at.elapsed() > WARN_INTERVAL) {
+        if reason != DatagramRejection::Replayed
+            && warned_at.is_none_or(|at| at.elapsed() > WARN_INTERVAL)
+        {
             self.warned_at.insert(kind, Instant::now());
             tracing::warn!(%from, "dropped a gossip datagram: {detail}");
         }

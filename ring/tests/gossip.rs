@@ -14,7 +14,7 @@ use ring::{
 use tokio::net::UdpSocket;
 
 /// Upper bound for convergence.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn free_address() -> SocketAddr {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -36,8 +36,8 @@ fn options(name: &str, listen: SocketAddr, join: &[SocketAddr]) -> Options {
 
 async fn until(cluster: &Cluster, what: &str, is_so: impl Fn(&View) -> bool) -> Arc<View> {
     let mut views = cluster.views();
-    let view = tokio::time::timeout(PATIENCE, views.wait_for(|view| is_so(view))).await;
-    let view = view.unwrap_or_else(|_| panic!("not within {PATIENCE:?}: {what}"));
+    let view = tokio::time::timeout(WAIT_TIMEOUT, views.wait_for(|view| is_so(view))).await;
+    let view = view.unwrap_or_else(|_| panic!("not within {WAIT_TIMEOUT:?}: {what}"));
     view.unwrap().clone()
 }
 
@@ -161,7 +161,7 @@ async fn invalid_and_replayed_datagrams_are_dropped() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let all = tokio::time::timeout(PATIENCE, all).await;
+    let all = tokio::time::timeout(WAIT_TIMEOUT, all).await;
     assert!(all.is_ok(), "{:?}", dropped());
     assert_eq!(names(&a.views().borrow()), ["a"]);
     // No response was sent.

@@ -48,7 +48,7 @@ const QUOTED_CHARS_MAX: usize = 60;
 const VALUES_PER_STEP: usize = 8;
 
 /// The state of one evaluation.
-struct Evaluation<'a> {
+struct EvaluationState<'a> {
     evaluator: &'a Evaluator<'a>,
     budget: Budget,
 }
@@ -103,7 +103,7 @@ impl<'a> Evaluator<'a> {
     /// Returns the first error, with its location.
     pub fn evaluate(&self, expr: &Expr) -> Result<Value> {
         let budget = Budget::new(self.limits);
-        Evaluation {
+        EvaluationState {
             evaluator: self,
             budget,
         }
@@ -113,7 +113,7 @@ impl<'a> Evaluator<'a> {
 
 // === impl Evaluation ===
 
-impl Evaluation<'_> {
+impl EvaluationState<'_> {
     fn expr(&self, expr: &Expr) -> Result<Value> {
         self.budget
             .take_steps(1)

@@ -40,10 +40,10 @@ type Body = dyn Fn(&Arguments<'_>) -> Result<Value, FunctionError> + Send + Sync
 /// A callable value.
 #[derive(Clone)]
 pub struct Function {
-    inner: Arc<Inner>,
+    inner: Arc<FunctionInner>,
 }
 
-struct Inner {
+struct FunctionInner {
     name: String,
     arguments_min: usize,
     arguments_max: Option<usize>,
@@ -164,7 +164,7 @@ impl Function {
     ) -> Self {
         let (name, body) = (name.into(), Box::new(body));
         Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(FunctionInner {
                 name,
                 arguments_min,
                 arguments_max,
@@ -184,7 +184,7 @@ impl Function {
     /// # Errors
     /// Fails if an argument is invalid or the function fails.
     pub fn call(&self, values: &[Value], budget: &Budget) -> Result<Value, FunctionError> {
-        let Inner {
+        let FunctionInner {
             name,
             arguments_min,
             arguments_max,

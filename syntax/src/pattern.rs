@@ -45,11 +45,11 @@ fn syntax_error<T>(what: &'static str, part: &str) -> Result<T, PatternError> {
 /// # Errors
 /// Fails if Go would reject the pattern.
 pub fn translate(source: &str) -> Result<String, PatternError> {
-    let mut translator = Translator {
+    let mut translator = RegexTranslator {
         source,
         rest: source,
         out: String::with_capacity(source.len() + 16),
-        groups: vec![Group::default()],
+        groups: vec![GroupState::default()],
         names: Vec::new(),
         repeated: None,
     };
@@ -102,12 +102,12 @@ pub fn quote(text: &str) -> String {
     out
 }
 
-struct Translator<'s> {
+struct RegexTranslator<'s> {
     source: &'s str,
     rest: &'s str,
     out: String,
     /// The open groups. The first represents the whole pattern.
-    groups: Vec<Group>,
+    groups: Vec<GroupState>,
     names: Vec<&'s str>,
     /// The input from the start of the repetition that was just parsed, if any.
     repeated: Option<&'s str>,
@@ -115,13 +115,13 @@ struct Translator<'s> {
 
 /// Tracks the product of the repetition counts inside a group.
 #[derive(Default)]
-struct Group {
+struct GroupState {
     copies: u64,
     /// The product for the last atom, if there is one that can be repeated.
     last: Option<u64>,
 }
 
-impl Group {
+impl GroupState {
     fn add(&mut self, copies: u64) {
         self.end();
         self.last = Some(copies);
@@ -133,8 +133,8 @@ impl Group {
     }
 }
 
-impl<'s> Translator<'s> {
-    fn group(&mut self) -> &mut Group {
+impl<'s> RegexTranslator<'s> {
+    fn group(&mut self) -> &mut GroupState {
         self.groups
             .last_mut()
             .expect("the outermost group is never popped")
@@ -182,7 +182,7 @@ impl<'s> Translator<'s> {
                 None => self.literal('{'),
                 Some((counts, after)) => {
                     let text = &before[..before.len() - after.len()];
-                    let Counts { min, max } = counts;
+                    let RepeatCounts { min, max } = counts;
                     let is_ordered = max.is_none_or(|max| min <= max);
                     if min.max(max.unwrap_or(0)) > COPIES_MAX || !is_ordered {
                         return syntax_error("invalid repeat count", text);
@@ -203,7 +203,7 @@ impl<'s> Translator<'s> {
         &mut self,
         before: &'s str,
         repeated: Option<&'s str>,
-        counts: Option<Counts>,
+        counts: Option<RepeatCounts>,
     ) -> Result<(), PatternError> {
         if let Some(after) = self.rest.strip_prefix('?') {
             self.rest = after;
@@ -220,7 +220,7 @@ impl<'s> Translator<'s> {
                 text(before, rest),
             );
         };
-        if let Some(Counts { min, max }) = counts {
+        if let Some(RepeatCounts { min, max }) = counts {
             *copies *= max.unwrap_or(min);
             if *copies > COPIES_MAX {
                 return syntax_error("invalid repeat count", text(before, rest));
@@ -234,7 +234,7 @@ impl<'s> Translator<'s> {
     fn open(&mut self, before: &'s str) -> Result<(), PatternError> {
         let Some(inner) = self.rest.strip_prefix('?') else {
             self.out.push('(');
-            self.groups.push(Group::default());
+            self.groups.push(GroupState::default());
             return Ok(());
         };
         let named = inner.strip_prefix("P<").or_else(|| inner.strip_prefix('<'));
@@ -257,7 +257,7 @@ impl<'s> Translator<'s> {
                 write!(self.out, "(?P<_{}[{name}]>", self.names.len())
             };
             self.names.push(name);
-            self.groups.push(Group::default());
+            self.groups.push(GroupState::default());
             return Ok(());
         }
         self.rest = inner;
@@ -289,7 +289,7 @@ impl<'s> Translator<'s> {
                     match end {
                         ':' => {
                             let _ = write!(self.out, "(?{on}{minus}{off}:");
-                            self.groups.push(Group::default());
+                            self.groups.push(GroupState::default());
                         }
                         _ if on.is_empty() && off.is_empty() => {}
                         _ => {
@@ -365,7 +365,7 @@ fn code(code: u32, out: &mut String) {
 }
 
 #[derive(Clone, Copy)]
-struct Counts {
+struct RepeatCounts {
     min: u64,
     /// `None` if there is no upper bound.
     max: Option<u64>,
@@ -373,7 +373,7 @@ struct Counts {
 
 /// Parses `{2}`, `{2,}` or `{2,3}` and returns the remaining input. Returns `None` if the brace is
 /// a literal.
-fn counts(text: &str) -> Option<(Counts, &str)> {
+fn counts(text: &str) -> Option<(RepeatCounts, &str)> {
     let inner = text.strip_prefix('{')?;
     let end = inner.find(|character: char| !character.is_ascii_digit() && character != ',')?;
     let (inner, after) = (&inner[..end], inner[end..].strip_prefix('}')?);
@@ -388,7 +388,7 @@ fn counts(text: &str) -> Option<(Counts, &str)> {
         Some((min, "")) => (number(min)?, None),
         Some((min, max)) => (number(min)?, Some(number(max)?)),
     };
-    Some((Counts { min, max }, after))
+    Some((RepeatCounts { min, max }, after))
 }
 
 /// Translates a class escape such as `\d` for use inside brackets, and returns the remaining input.

@@ -13,10 +13,10 @@ pub const FILE_BYTES_MAX: usize = 1 << 20;
 /// A file name and its text. Clones share the text.
 #[derive(Clone)]
 pub struct SourceFile {
-    inner: Arc<Inner>,
+    inner: Arc<SourceFileInner>,
 }
 
-struct Inner {
+struct SourceFileInner {
     name: String,
     text: String,
     line_starts: OnceLock<Vec<u32>>,
@@ -67,7 +67,7 @@ impl SourceFile {
     fn with_invalid(name: String, text: String, invalid_at: Option<u32>) -> Self {
         let line_starts = OnceLock::new();
         Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(SourceFileInner {
                 name,
                 text,
                 line_starts,

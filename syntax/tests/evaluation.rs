@@ -8,9 +8,9 @@ use syntax::{
     parse_expression,
 };
 
-struct Machine;
+struct FakeEnvironment;
 
-impl Environment for Machine {
+impl Environment for FakeEnvironment {
     fn variable(&self, name: &str) -> Option<String> {
         (name == "HOME").then(|| "/root".to_owned())
     }
@@ -75,7 +75,7 @@ fn eval_within(text: &str, limits: Limits) -> Result<Value, String> {
     let source = SourceFile::new("t", text);
     let (expr, diagnostics) = parse_expression(&source);
     assert!(diagnostics.is_empty(), "{}", diagnostics.render());
-    let library = Library::new(Arc::new(Machine), "1.2.3");
+    let library = Library::new(Arc::new(FakeEnvironment), "1.2.3");
     let scope = scope();
     let evaluator = Evaluator::new(&source, &scope, &library).with_limits(limits);
     evaluator.evaluate(&expr).map_err(|error| {
@@ -398,7 +398,7 @@ fn standard_library_matches_alloy() {
 
 #[test]
 fn every_deprecated_name_has_a_replacement() {
-    let library = Library::new(Arc::new(Machine), "");
+    let library = Library::new(Arc::new(FakeEnvironment), "");
     let deprecated: Vec<&str> = library
         .names()
         .filter(|name| Library::replacement(name).is_some())

@@ -12,9 +12,9 @@ use syntax::eval::EmptyScope;
 use syntax::stdlib::{Environment, Library};
 use syntax::{Evaluator, Object, OptionalSecret, Secret, SourceFile, Value};
 
-struct Machine;
+struct FakeEnvironment;
 
-impl Environment for Machine {
+impl Environment for FakeEnvironment {
     fn variable(&self, name: &str) -> Option<String> {
         (name == "REGION").then(|| "eu-west".to_owned())
     }
@@ -96,7 +96,7 @@ fn outcome(text: &str, library: &Library) -> String {
 
 #[test]
 fn evaluation_matches_golden_files() {
-    let library = Library::new(Arc::new(Machine), "1.2.3");
+    let library = Library::new(Arc::new(FakeEnvironment), "1.2.3");
     for (path, before) in files("evaluation") {
         let mut now = String::new();
         for line in before.lines().filter(|line| !line.starts_with(['=', '!'])) {
@@ -155,7 +155,7 @@ fn errors_match_golden_files() {
 
 #[test]
 fn empty_scope_has_only_the_library() {
-    let library = Library::new(Arc::new(Machine), "");
+    let library = Library::new(Arc::new(FakeEnvironment), "");
     let source = SourceFile::new("t", "list");
     let (expr, _) = syntax::parse_expression(&source);
     let result = Evaluator::new(&source, &EmptyScope, &library).evaluate(&expr);

@@ -4,14 +4,14 @@
 mod group;
 mod name;
 mod refresh;
+mod string_map;
 mod target;
-mod texts;
 
 pub use group::{GroupError, Source, parse_json, parse_yaml};
 pub use name::{join_host_port, sanitize};
-pub use refresh::Refresh;
+pub use refresh::DiscoveredTargets;
+pub use string_map::StringMap;
 pub use target::Target;
-pub use texts::TextMap;
 
 /// Maximum targets per component. Each costs a few hundred bytes and a scrape; a larger source is
 /// broken or should be split across nodes.

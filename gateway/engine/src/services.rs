@@ -1,8 +1,8 @@
 //! The process-wide services that components use: the WAL, the memory budget, listeners and
 //! metrics.
 
-mod beside;
 mod queue_registry;
+mod remote_graph;
 mod shutdown;
 
 use std::{
@@ -10,8 +10,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-pub use beside::{LoadRemoteConfig, RemoteGraph, RemoteGraphHandle, Running};
 pub use queue_registry::{QueueGuard, QueueLock, QueueRegistry};
+pub use remote_graph::{LoadRemoteConfig, RemoteGraph, RemoteGraphHandle, Running};
 pub use shutdown::Shutdown;
 
 use crate::{
@@ -21,18 +21,18 @@ use crate::{
     net::{AdminAuth, Listeners},
     storage,
     telemetry::{LiveDebugging, Logs, Metrics, MetricsEndpoints},
-    trail::Trail,
+    trail::TraceTracker,
 };
 
 /// Handles to the process-wide services. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Services {
-    shared: Arc<Shared>,
+    shared: Arc<ServicesInner>,
     metrics: Metrics,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ServicesInner {
     log: OnceLock<wal::Wal>,
     tier: OnceLock<ClusterNode>,
     storage: OnceLock<PathBuf>,
@@ -48,7 +48,7 @@ struct Shared {
     /// The process's registry, even if `Services::metrics` is a discarded one.
     metrics: Metrics,
     logs: Logs,
-    trail: Trail,
+    trail: TraceTracker,
 }
 
 impl Services {
@@ -57,7 +57,7 @@ impl Services {
         let metrics = Metrics::default();
         metrics.collect(logs.lines().collector());
         metrics.collect(logs.spans().collector());
-        let shared = Shared {
+        let shared = ServicesInner {
             log: OnceLock::new(),
             tier: OnceLock::new(),
             storage: OnceLock::new(),
@@ -72,7 +72,7 @@ impl Services {
             metrics_endpoints: MetricsEndpoints::default(),
             metrics: metrics.clone(),
             logs,
-            trail: Trail::default(),
+            trail: TraceTracker::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -101,7 +101,7 @@ impl Services {
 
     /// Installs the WAL.
     pub fn open(&self, log: wal::Wal) {
-        storage::show(&log, &self.metrics);
+        storage::register_metrics(&log, &self.metrics);
         self.shared.ledger.follow(log.clone());
         let already = self.shared.log.set(log).is_err();
         debug_assert!(!already, "the WAL is opened once");
@@ -198,7 +198,7 @@ impl Services {
     }
 
     /// Tracks which components recent traces passed through.
-    pub fn trail(&self) -> &Trail {
+    pub fn trail(&self) -> &TraceTracker {
         &self.shared.trail
     }
 

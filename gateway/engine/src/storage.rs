@@ -12,7 +12,7 @@ use prometheus_client::{
 use crate::telemetry::Metrics;
 
 /// Registers the metrics of a WAL.
-pub(crate) fn show(log: &wal::Wal, metrics: &Metrics) {
+pub(crate) fn register_metrics(log: &wal::Wal, metrics: &Metrics) {
     metrics.collect(Box::new(WalCollector(log.clone())));
 }
 
@@ -173,7 +173,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let metrics = Metrics::default();
-        show(&log, &metrics);
+        register_metrics(&log, &metrics);
         let text = metrics.encode().unwrap();
         for row in [
             "corten_wal_memory_bytes{part=\"memtables\"} ",

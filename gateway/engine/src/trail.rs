@@ -26,7 +26,7 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-pub use self::memory::Observation;
+pub use self::memory::SpanObservation;
 use self::memory::TraceIndex;
 use crate::batch::{Batch, Payload, Refusal};
 
@@ -54,12 +54,12 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Tracks recent traces. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Trail {
-    shared: Arc<Shared>,
+pub struct TraceTracker {
+    shared: Arc<TrackerState>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct TrackerState {
     is_on: AtomicBool,
     /// The queue of batches, while tracking is on.
     to: ArcSwapOption<mpsc::Sender<QueuedBatch>>,
@@ -96,7 +96,7 @@ enum BatchOutcome {
 }
 
 /// A batch that is entering a component.
-pub(crate) struct Watched {
+pub(crate) struct TrackedBatch {
     batch: Batch,
     at: SystemTime,
     sequence: u64,
@@ -123,25 +123,25 @@ pub struct Question {
 
 /// What is known about a trace.
 #[derive(Debug)]
-pub struct Trace {
+pub struct TraceHistory {
     /// When tracking started.
     pub since: SystemTime,
     /// The number of batches that were skipped because they arrived too fast.
     pub missed: u64,
     /// The components that saw the trace, in order.
-    pub observations: Vec<Observation>,
+    pub observations: Vec<SpanObservation>,
     /// The samplers' decisions; `None` for a sampler that did not respond.
     pub decisions: Vec<(Arc<str>, Option<Decision>)>,
 }
 
-impl Trail {
+impl TraceTracker {
     /// Looks up a trace, and starts or extends tracking.
-    pub async fn ask(&self, trace: &TraceId) -> Trace {
+    pub async fn search(&self, trace: &TraceId) -> TraceHistory {
         self.turn_on();
         let decisions = self.question(trace).await;
         let shared = &self.shared;
         let memory = shared.memory();
-        Trace {
+        TraceHistory {
             since: memory.since().unwrap_or_else(SystemTime::now),
             missed: shared.missed.load(Ordering::Relaxed),
             observations: memory.observations(trace),
@@ -196,13 +196,13 @@ impl Trail {
     }
 
     /// Captures an incoming batch of spans if tracking is on.
-    pub(crate) fn watch(&self, batch: &Batch) -> Option<Watched> {
+    pub(crate) fn watch(&self, batch: &Batch) -> Option<TrackedBatch> {
         let is_wanted = self.shared.is_on.load(Ordering::Relaxed)
             && matches!(&batch.payload, Payload::Otlp(otlp) if otlp.signal() == protos::Signal::Traces);
         is_wanted.then(|| {
             let mut batch = batch.clone();
             batch.context.reservation = None;
-            Watched {
+            TrackedBatch {
                 batch,
                 at: SystemTime::now(),
                 sequence: self.shared.sequence.fetch_add(1, Ordering::Relaxed),
@@ -211,7 +211,12 @@ impl Trail {
     }
 
     /// Records whether a component accepted a batch.
-    pub(crate) fn took(&self, component: &Arc<str>, watched: Watched, refusal: Option<&Refusal>) {
+    pub(crate) fn took(
+        &self,
+        component: &Arc<str>,
+        watched: TrackedBatch,
+        refusal: Option<&Refusal>,
+    ) {
         let outcome = match refusal {
             None => BatchOutcome::Taken,
             Some(refusal) => BatchOutcome::Refused(refusal.message.to_string()),
@@ -220,13 +225,13 @@ impl Trail {
     }
 
     /// Records a batch that a component forwards.
-    pub(crate) fn hands_on(&self, component: &Arc<str>, batch: &Batch) {
+    pub(crate) fn record_forwarded(&self, component: &Arc<str>, batch: &Batch) {
         if let Some(watched) = self.watch(batch) {
             self.pass(component, watched, BatchOutcome::HandedOn);
         }
     }
 
-    fn pass(&self, component: &Arc<str>, watched: Watched, outcome: BatchOutcome) {
+    fn pass(&self, component: &Arc<str>, watched: TrackedBatch, outcome: BatchOutcome) {
         let passing = QueuedBatch {
             event: BatchEvent {
                 component: component.clone(),
@@ -245,7 +250,7 @@ impl Trail {
     }
 }
 
-impl Shared {
+impl TrackerState {
     fn memory(&self) -> MutexGuard<'_, TraceIndex> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -285,9 +290,9 @@ impl Shared {
     }
 }
 
-impl fmt::Debug for Shared {
+impl fmt::Debug for TrackerState {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Shared({:?})", self.is_on)
+        write!(formatter, "TrackerState({:?})", self.is_on)
     }
 }
 
@@ -319,25 +324,25 @@ mod tests {
 
     #[tokio::test]
     async fn tracking_starts_with_the_first_query() {
-        let (trail, component) = (Trail::default(), Arc::from("a.b.c"));
+        let (trail, component) = (TraceTracker::default(), Arc::from("a.b.c"));
         assert!(trail.watch(&batch(&[1])).is_none());
-        assert!(trail.ask(&[1; 16]).await.observations.is_empty());
+        assert!(trail.search(&[1; 16]).await.observations.is_empty());
         for traces in [&[1, 1, 2][..], &[3]] {
             let watched = trail.watch(&batch(traces)).unwrap();
-            trail.hands_on(&component, &batch(&traces[..1]));
+            trail.record_forwarded(&component, &batch(&traces[..1]));
             trail.took(&component, watched, None);
         }
         let watched = trail.watch(&batch(&[1])).unwrap();
         let refusal = Refusal::unavailable("full", "no room");
         trail.took(&Arc::from("d"), watched, Some(&refusal));
         let seen = loop {
-            let trace = trail.ask(&[1; 16]).await;
+            let trace = trail.search(&[1; 16]).await;
             if trace.observations.len() == 2 {
                 break trace.observations;
             }
             tokio::task::yield_now().await;
         };
-        let counts = |seen: &Observation| (seen.taken, seen.handed_on, seen.refused);
+        let counts = |seen: &SpanObservation| (seen.taken, seen.handed_on, seen.refused);
         assert_eq!(
             (&*seen[0].component, counts(&seen[0])),
             ("a.b.c", (2, 1, 0))
@@ -348,18 +353,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn tracking_expires_without_queries() {
-        let trail = Trail::default();
-        trail.ask(&[1; 16]).await;
+        let trail = TraceTracker::default();
+        trail.search(&[1; 16]).await;
         assert!(trail.watch(&batch(&[1])).is_some());
         tokio::time::sleep(TRACKING_PERIOD + Duration::from_secs(1)).await;
         assert!(trail.watch(&batch(&[1])).is_none());
-        trail.ask(&[1; 16]).await;
+        trail.search(&[1; 16]).await;
         assert!(trail.watch(&batch(&[1])).is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn samplers_are_queried() {
-        let trail = Trail::default();
+        let trail = TraceTracker::default();
         let mut knows = trail.decider(&Arc::from("knows"));
         let _silent = trail.decider(&Arc::from("silent"));
         drop(trail.decider(&Arc::from("gone")));
@@ -369,7 +374,7 @@ mod tests {
             assert_eq!(question.trace, [7; 16]);
             question.answer.send(Some(kept.clone())).unwrap();
         };
-        let (trace, ()) = tokio::join!(trail.ask(&[7; 16]), answer);
+        let (trace, ()) = tokio::join!(trail.search(&[7; 16]), answer);
         let expected: [(Arc<str>, Option<Decision>); 2] = [
             ("knows".into(), Some(kept.clone())),
             ("silent".into(), None),

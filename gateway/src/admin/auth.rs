@@ -14,7 +14,7 @@ use axum::{
 
 use crate::{
     app::App,
-    net::gate::{AdminAuth, Verdict},
+    net::gate::{AdminAuth, AuthDecision},
 };
 
 /// The challenge in a 401 response, the same as Alloy's.
@@ -58,7 +58,7 @@ impl AccessPolicy {
     pub(super) async fn check(&self, request: Request, next: Next) -> Response {
         let (path, headers) = (request.uri().path(), request.headers());
         match self.gate.check(path, headers) {
-            Verdict::Pass
+            AuthDecision::Pass
                 if self.needs_login(request.method(), path) && !self.gate.is_logged_in(headers) =>
             {
                 let reason = "this request changes state, and the admin server is reachable from other hosts: \
@@ -66,13 +66,13 @@ impl AccessPolicy {
                               address (--server.http.listen-addr)\n";
                 (StatusCode::FORBIDDEN, reason).into_response()
             }
-            Verdict::Pass => next.run(request).await,
-            Verdict::NotConfigured => {
+            AuthDecision::Pass => next.run(request).await,
+            AuthDecision::NotConfigured => {
                 let reason =
                     "the first configuration is not loaded yet, and it may require a login\n";
                 (StatusCode::SERVICE_UNAVAILABLE, [LOADED_AFTER], reason).into_response()
             }
-            Verdict::Unauthenticated => {
+            AuthDecision::Unauthenticated => {
                 tracing::info!(
                     path,
                     "refused an admin request with missing or invalid credentials"

@@ -31,7 +31,7 @@ struct Component {
     references_to: Vec<String>,
     referenced_by: Vec<String>,
     data_flow_edges_to: Vec<String>,
-    health: Health,
+    health: HealthResponse,
     /// Always empty, as it is in Alloy.
     original: &'static str,
     arguments: Json,
@@ -44,7 +44,7 @@ struct Component {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Health {
+struct HealthResponse {
     state: &'static str,
     message: String,
     updated_time: String,
@@ -61,7 +61,7 @@ impl From<NodeView> for Component {
             references_to: view.references_to,
             referenced_by: view.referenced_by,
             data_flow_edges_to: view.sends_to,
-            health: Health {
+            health: HealthResponse {
                 state: view.health.state.as_str(),
                 message: redact::text(&view.health.message).into_owned(),
                 updated_time: humantime::format_rfc3339_millis(view.health.updated).to_string(),

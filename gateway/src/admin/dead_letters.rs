@@ -20,7 +20,7 @@ use crate::{
 /// Query parameters that select dead letters.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Choice {
+pub(super) struct DeadLetterQuery {
     component: Option<String>,
     signal: Option<String>,
     tenant: Option<String>,
@@ -34,7 +34,7 @@ pub(super) struct Choice {
     body: bool,
 }
 
-impl Choice {
+impl DeadLetterQuery {
     fn selection(&self) -> Result<Selection, String> {
         let signal = self.signal.as_deref().map(str::parse).transpose();
         let ids = self.id.as_deref().unwrap_or_default().split(',');
@@ -61,7 +61,7 @@ impl Choice {
 
 pub(super) async fn list(
     State(app): State<Arc<App>>,
-    Query(choice): Query<Choice>,
+    Query(choice): Query<DeadLetterQuery>,
     headers: HeaderMap,
 ) -> Response {
     if choice.body
@@ -90,14 +90,20 @@ pub(super) async fn list(
     }
 }
 
-pub(super) async fn replay(State(app): State<Arc<App>>, Query(choice): Query<Choice>) -> Response {
+pub(super) async fn replay(
+    State(app): State<Arc<App>>,
+    Query(choice): Query<DeadLetterQuery>,
+) -> Response {
     match choice.explicit_selection() {
         Ok(selection) => answer(letters(&app).replay(&selection).await),
         Err(reason) => refused(&reason),
     }
 }
 
-pub(super) async fn remove(State(app): State<Arc<App>>, Query(choice): Query<Choice>) -> Response {
+pub(super) async fn remove(
+    State(app): State<Arc<App>>,
+    Query(choice): Query<DeadLetterQuery>,
+) -> Response {
     match choice.explicit_selection() {
         Ok(selection) => answer(letters(&app).remove(&selection).await),
         Err(reason) => refused(&reason),

@@ -10,7 +10,7 @@ use crate::{
     app::App,
     delivery::search::{self, DeadLettered, Found, PendingSpans},
     graph::NodeView,
-    trail::{Decision, Observation, Trace, TraceId},
+    trail::{Decision, SpanObservation, TraceHistory, TraceId},
 };
 
 /// One fact about a trace.
@@ -44,7 +44,7 @@ pub(super) async fn of(app: &App, id: &TraceId) -> Vec<Finding> {
     let services = app.services();
     let log = services.log().clone();
     let (trace, dead_lettered, views) = tokio::join!(
-        services.trail().ask(id),
+        services.trail().search(id),
         search::dead_lettered(&log, id),
         app.components()
     );
@@ -65,7 +65,7 @@ pub(super) async fn of(app: &App, id: &TraceId) -> Vec<Finding> {
 }
 
 fn describe(
-    trace: Trace,
+    trace: TraceHistory,
     owed: Result<Found, String>,
     dead_lettered: Result<Vec<DeadLettered>, String>,
     views: &[NodeView],
@@ -129,8 +129,8 @@ fn describe(
     findings
 }
 
-fn observation(seen: &Observation, hands_on: bool, decides: bool, is_settled: bool) -> Finding {
-    let Observation {
+fn observation(seen: &SpanObservation, hands_on: bool, decides: bool, is_settled: bool) -> Finding {
+    let SpanObservation {
         component,
         at,
         taken,
@@ -239,8 +239,8 @@ fn seconds(time: SystemTime) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn seen(component: &str, taken: u32, handed_on: u32, refusal: Option<&str>) -> Observation {
-        Observation {
+    fn seen(component: &str, taken: u32, handed_on: u32, refusal: Option<&str>) -> SpanObservation {
+        SpanObservation {
             component: component.into(),
             at: UNIX_EPOCH,
             taken,
@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn queued_and_rejected_spans_include_the_reason() {
-        let trace = Trace {
+        let trace = TraceHistory {
             since: UNIX_EPOCH,
             missed: 2,
             observations: vec![seen("b", 3, 0, None)],

@@ -22,13 +22,13 @@ const WINDOW: u64 = 5;
 const WINDOW_MAX: u64 = 60;
 
 #[derive(Deserialize)]
-pub(super) struct Parameters {
+pub(super) struct FlowParameters {
     /// The measurement window, in seconds.
     window: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Serialize)]
-struct Flow {
+struct FlowRate {
     #[serde(rename = "componentID")]
     component: String,
     rate: f64,
@@ -39,7 +39,7 @@ struct Flow {
 }
 
 /// Streams the rates of the components that are not in a module.
-pub(super) async fn outside(app: State<Arc<App>>, parameters: Query<Parameters>) -> Response {
+pub(super) async fn outside(app: State<Arc<App>>, parameters: Query<FlowParameters>) -> Response {
     watch(app, String::new(), parameters).await
 }
 
@@ -47,7 +47,7 @@ pub(super) async fn outside(app: State<Arc<App>>, parameters: Query<Parameters>)
 pub(super) async fn inside(
     app: State<Arc<App>>,
     Path(module): Path<String>,
-    parameters: Query<Parameters>,
+    parameters: Query<FlowParameters>,
 ) -> Response {
     watch(app, module, parameters).await
 }
@@ -55,7 +55,7 @@ pub(super) async fn inside(
 async fn watch(
     State(app): State<Arc<App>>,
     module: String,
-    Query(parameters): Query<Parameters>,
+    Query(parameters): Query<FlowParameters>,
 ) -> Response {
     let window = match parameters.window.as_deref() {
         None | Some("") => Some(WINDOW),
@@ -89,7 +89,7 @@ async fn watch(
 
 /// Computes the rates between two snapshots. Items are counted at the receiving component, so its
 /// count is attributed to every component that sends to it.
-fn flows(before: &[NodeView], after: &[NodeView], module: &str, window: Duration) -> Vec<Flow> {
+fn flows(before: &[NodeView], after: &[NodeView], module: &str, window: Duration) -> Vec<FlowRate> {
     let taken_before = |view: &NodeView| {
         let old = before.iter().find(|old| old.id == view.id);
         old.map_or(view.taken, |old| old.taken)
@@ -118,7 +118,7 @@ fn flows(before: &[NodeView], after: &[NodeView], module: &str, window: Duration
                 0
             });
             if count > 0 {
-                flows.push(Flow {
+                flows.push(FlowRate {
                     component: view.id.to_string(),
                     rate: count as f64 / window.as_secs_f64(),
                     kind: kind(&view.name, signal),

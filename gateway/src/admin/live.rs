@@ -44,7 +44,7 @@ const DECODING_BURST: Duration = Duration::from_millis(100);
 static SUBSCRIBERS: AtomicUsize = AtomicUsize::new(0);
 
 #[derive(Deserialize)]
-pub(super) struct Parameters {
+pub(super) struct LiveParameters {
     /// The fraction of batches to show, from 0 to 1.
     #[serde(rename = "sampleProb")]
     sample: Option<String>,
@@ -53,17 +53,17 @@ pub(super) struct Parameters {
 pub(super) async fn watch(
     State(app): State<Arc<App>>,
     Path(id): Path<String>,
-    Query(parameters): Query<Parameters>,
+    Query(parameters): Query<LiveParameters>,
 ) -> Response {
     let Some(share) = share(parameters.sample.as_deref()) else {
         let reason = "Invalid sample probability: sampleProb must be a number from 0 to 1\n";
         return (StatusCode::BAD_REQUEST, reason).into_response();
     };
-    show(app, id, share, |batch| App::describe(batch) + MARK).await
+    stream_component(app, id, share, |batch| App::describe(batch) + MARK).await
 }
 
 /// Streams the fraction `share` of a component's batches, each formatted by `text`.
-pub(super) async fn show(
+pub(super) async fn stream_component(
     app: Arc<App>,
     id: String,
     share: f64,
@@ -100,7 +100,7 @@ pub(super) async fn show(
         );
         return refuse(StatusCode::SERVICE_UNAVAILABLE, reason);
     };
-    let onlooker = LiveSubscriber {
+    let live_subscriber = LiveSubscriber {
         app,
         id,
         tap,
@@ -111,7 +111,7 @@ pub(super) async fn show(
         _place: place,
     };
     let kind = [(CONTENT_TYPE, "text/plain; charset=utf-8")];
-    (kind, Body::from_stream(onlooker.texts())).into_response()
+    (kind, Body::from_stream(live_subscriber.into_chunks())).into_response()
 }
 
 pub(super) fn share(parameter: Option<&str>) -> Option<f64> {
@@ -134,10 +134,10 @@ struct LiveSubscriber {
 }
 
 impl LiveSubscriber {
-    fn texts(self) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
-        stream::unfold(self, |mut onlooker| async move {
-            let text = onlooker.next().await?;
-            Some((Ok(text), onlooker))
+    fn into_chunks(self) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
+        stream::unfold(self, |mut live_subscriber| async move {
+            let text = live_subscriber.next().await?;
+            Some((Ok(text), live_subscriber))
         })
     }
 

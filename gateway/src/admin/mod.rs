@@ -40,7 +40,7 @@ use axum::{
 
 pub use auth::warn_if_unprotected;
 pub use live::MARK;
-pub use trial::{Answer, Finding, Task};
+pub use trial::{Answer, Task, TrialDiagnostic};
 
 use crate::telemetry::redact;
 use crate::{

@@ -57,7 +57,7 @@ async fn index() -> Html<&'static str> {
 }
 
 #[derive(Deserialize)]
-struct Parameters {
+struct ProfileParameters {
     seconds: Option<String>,
 }
 
@@ -70,7 +70,7 @@ impl Drop for CancelOnDrop {
     }
 }
 
-async fn profile(Query(wanted): Query<Parameters>) -> Response {
+async fn profile(Query(wanted): Query<ProfileParameters>) -> Response {
     // As in Go, an invalid number means the default.
     let seconds = wanted.seconds.and_then(|text| text.parse().ok());
     let seconds = seconds.filter(|seconds| *seconds > 0).unwrap_or(SECONDS);

@@ -8,7 +8,7 @@ use std::{
 
 use axum::{Json, extract::State};
 use serde_json::{Value, json};
-use ui::{Account, Flow, Overview, Problem};
+use ui::{DestinationAccount, HealthProblem, OverviewPage, SignalFlow};
 
 use super::{pages, redact};
 use crate::{app::App, batch::Signal, ledger};
@@ -23,7 +23,7 @@ pub(super) async fn status(State(app): State<Arc<App>>) -> Json<Value> {
 
 /// The queued data of a destination, summed over all tenants.
 #[derive(Default)]
-struct Backlog {
+struct DestinationBacklog {
     items: u64,
     bytes: u64,
     speed: ledger::Speed,
@@ -34,7 +34,7 @@ struct Backlog {
 }
 
 fn queues(accounts: &[ledger::Account], now: SystemTime) -> Value {
-    let mut all: BTreeMap<(&str, Signal), Backlog> = BTreeMap::new();
+    let mut all: BTreeMap<(&str, Signal), DestinationBacklog> = BTreeMap::new();
     for account in accounts {
         let Some(owed) = &account.owed else { continue };
         let sum = all
@@ -76,7 +76,7 @@ fn queues(accounts: &[ledger::Account], now: SystemTime) -> Value {
     shown.collect()
 }
 
-fn describe(overview: &Overview) -> Value {
+fn describe(overview: &OverviewPage) -> Value {
     let (state, sentence) = overview.sentence();
     let mut status = json!({
         "state": state.word(),
@@ -98,7 +98,7 @@ fn describe(overview: &Overview) -> Value {
     status
 }
 
-fn problem(problem: &Problem) -> Value {
+fn problem(problem: &HealthProblem) -> Value {
     json!({
         "state": problem.state.word(),
         "component": problem.component,
@@ -108,7 +108,7 @@ fn problem(problem: &Problem) -> Value {
 }
 
 /// Rates are in items per second. `queued` is a number of items.
-fn signal(flow: &Flow) -> Value {
+fn signal(flow: &SignalFlow) -> Value {
     json!({
         "signal": flow.signal,
         "received": flow.received.last(),
@@ -119,7 +119,7 @@ fn signal(flow: &Flow) -> Value {
     })
 }
 
-fn destination(account: &Account) -> Value {
+fn destination(account: &DestinationAccount) -> Value {
     let reasons = |parts: &[(String, u64)]| parts.iter().cloned().collect::<BTreeMap<_, _>>();
     json!({
         "destination": account.destination,

@@ -38,14 +38,14 @@ const DURATION_MAX: u64 = 60;
 static TURN: Mutex<()> = Mutex::const_new(());
 
 #[derive(Deserialize)]
-pub(super) struct Parameters {
+pub(super) struct SupportBundleParameters {
     /// Time between the two metric samples, in seconds.
     duration: Option<String>,
 }
 
 pub(super) async fn bundle(
     State(app): State<Arc<App>>,
-    Query(parameters): Query<Parameters>,
+    Query(parameters): Query<SupportBundleParameters>,
 ) -> Response {
     let duration = match parameters.duration.as_deref() {
         None => Some(DURATION),

@@ -30,7 +30,7 @@ pub struct Task {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Answer {
     /// Diagnostics for the edited block.
-    pub found: Vec<Finding>,
+    pub found: Vec<TrialDiagnostic>,
     /// The output of the running block, or an error.
     pub before: Option<Result<Vec<String>, String>>,
     /// The output of the edited block, or an error.
@@ -39,7 +39,7 @@ pub struct Answer {
 
 /// A diagnostic.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Finding {
+pub struct TrialDiagnostic {
     /// The line within the block.
     pub line: u32,
     /// Whether this is an error rather than a warning.

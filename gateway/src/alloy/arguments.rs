@@ -14,13 +14,13 @@ const TABLE: &str = include_str!("arguments.txt");
 pub(super) const NESTING: &[&str] = &["declare", "foreach", "template"];
 
 /// An Alloy block.
-struct Row {
+struct AlloyBlock {
     /// The block's path within the component; empty for the component itself.
     path: Vec<&'static str>,
     attributes: Vec<&'static str>,
 }
 
-fn rows(component: &str) -> impl Iterator<Item = Row> {
+fn rows(component: &str) -> impl Iterator<Item = AlloyBlock> {
     TABLE.lines().filter_map(move |line| {
         let mut words = line.split(' ');
         if words.next() != Some(component) {
@@ -31,7 +31,7 @@ fn rows(component: &str) -> impl Iterator<Item = Row> {
             path => path.split('/').collect(),
         };
         let attributes = words.collect();
-        Some(Row { path, attributes })
+        Some(AlloyBlock { path, attributes })
     })
 }
 
@@ -41,7 +41,7 @@ pub fn missing(definition: &Definition) -> Option<Vec<String>> {
     let mut rows = rows(definition.name).peekable();
     rows.peek()?;
     let mut missing = Vec::new();
-    for Row { path, attributes } in rows {
+    for AlloyBlock { path, attributes } in rows {
         match descend((definition.arguments)(), &path) {
             Some(schema) => {
                 let unknown = |name: &&str| schema.field(name).is_none();
@@ -102,7 +102,7 @@ fn components<'f>(source: &'f SourceFile, body: &Body, places: &mut Vec<(&'f Sou
         if NESTING.contains(&name.as_str()) {
             components(source, &block.body, places);
         } else if let Some(definition) = VOCABULARY.definition(&name) {
-            let rows: Vec<Row> = rows(&name).collect();
+            let rows: Vec<AlloyBlock> = rows(&name).collect();
             let unknown = unknown(
                 &block.body,
                 (definition.arguments)(),
@@ -115,7 +115,7 @@ fn components<'f>(source: &'f SourceFile, body: &Body, places: &mut Vec<(&'f Sou
 }
 
 /// Finds the names in a body that are valid in Alloy but missing from the schema.
-fn unknown(body: &Body, schema: &Schema, rows: &[Row], path: &mut Vec<String>) -> Vec<Span> {
+fn unknown(body: &Body, schema: &Schema, rows: &[AlloyBlock], path: &mut Vec<String>) -> Vec<Span> {
     let mut found = Vec::new();
     for statement in &body.statements {
         match statement {
@@ -183,7 +183,7 @@ mod tests {
         let text = "filename = 1\nis_secret = true\nnonsense = 2\nblock { }\n";
         let source = SourceFile::new("t", text);
         let (parsed, _) = syntax::parse(&source);
-        let rows: Vec<Row> = rows("local.file").collect();
+        let rows: Vec<AlloyBlock> = rows("local.file").collect();
         let found = unknown(&parsed.body, schema, &rows, &mut Vec::new());
         let found: Vec<_> = found.iter().map(|span| source.slice(*span)).collect();
         assert_eq!(found, ["is_secret"]);

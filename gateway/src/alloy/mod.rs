@@ -6,4 +6,4 @@ mod report;
 
 pub use arguments::{missing, note};
 pub(crate) use blocks::BLOCKS;
-pub use report::{Finding, report};
+pub use report::{ComponentReport, report};

@@ -9,16 +9,16 @@ use crate::registry::VOCABULARY;
 
 /// A configured component and its compatibility status.
 #[derive(Debug, PartialEq)]
-pub struct Finding {
+pub struct ComponentReport {
     /// File name and line number.
     place: String,
     /// Component name and label.
     id: String,
-    fate: Fate,
+    fate: Compatibility,
 }
 
 #[derive(Debug, PartialEq)]
-enum Fate {
+enum Compatibility {
     Same,
     /// An improvement over Alloy's component.
     Better(&'static str),
@@ -96,7 +96,7 @@ fn about(table: &'static [(&str, &str)], name: &str) -> Option<&'static str> {
 }
 
 /// Lists the components of a configuration in source order, with their validation diagnostics.
-pub fn report(files: &[SourceFile], found: &Diagnostics) -> Vec<Finding> {
+pub fn report(files: &[SourceFile], found: &Diagnostics) -> Vec<ComponentReport> {
     let mut findings = Vec::new();
     for source in files {
         let (file, _) = syntax::parse(source);
@@ -105,7 +105,12 @@ pub fn report(files: &[SourceFile], found: &Diagnostics) -> Vec<Finding> {
     findings
 }
 
-fn body(source: &SourceFile, body: &ast::Body, found: &Diagnostics, findings: &mut Vec<Finding>) {
+fn body(
+    source: &SourceFile,
+    body: &ast::Body,
+    found: &Diagnostics,
+    findings: &mut Vec<ComponentReport>,
+) {
     for block in body.blocks() {
         let name = block.name.dotted();
         if NESTING.contains(&name.as_str()) {
@@ -120,17 +125,17 @@ fn body(source: &SourceFile, body: &ast::Body, found: &Diagnostics, findings: &m
         let said: Vec<_> = inside.map(|finding| finding.message.clone()).collect();
         let fate = if VOCABULARY.has(&name) {
             match (said.is_empty(), about(BETTER, &name)) {
-                (false, _) => Fate::Different(said),
-                (true, Some(words)) => Fate::Better(words),
-                (true, None) => Fate::Same,
+                (false, _) => Compatibility::Different(said),
+                (true, Some(words)) => Compatibility::Better(words),
+                (true, None) => Compatibility::Same,
             }
         } else if VOCABULARY.known(&name).is_some() {
-            Fate::Missing(about(INSTEAD, &name).unwrap_or("remove it"))
+            Compatibility::Missing(about(INSTEAD, &name).unwrap_or("remove it"))
         } else {
             // A custom component, or an unknown name that is reported separately.
             continue;
         };
-        findings.push(Finding {
+        findings.push(ComponentReport {
             place: format!("{}:{}", source.name(), source.line_of(block.span.start)),
             id: block.id(),
             fate,
@@ -138,16 +143,18 @@ fn body(source: &SourceFile, body: &ast::Body, found: &Diagnostics, findings: &m
     }
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for ComponentReport {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { place, id, fate } = self;
         match fate {
-            Fate::Same => write!(formatter, "{place}: {id}: the same"),
-            Fate::Better(words) => write!(formatter, "{place}: {id}: better: {words}"),
-            Fate::Different(said) => {
+            Compatibility::Same => write!(formatter, "{place}: {id}: the same"),
+            Compatibility::Better(words) => write!(formatter, "{place}: {id}: better: {words}"),
+            Compatibility::Different(said) => {
                 write!(formatter, "{place}: {id}: different: {}", said.join("; "))
             }
-            Fate::Missing(instead) => write!(formatter, "{place}: {id}: missing: {instead}"),
+            Compatibility::Missing(instead) => {
+                write!(formatter, "{place}: {id}: missing: {instead}")
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use super::App;
 use crate::{
     graph::NodeView,
     ledger::{Account, INTERVAL},
-    usage::{ROUND, Sample},
+    usage::{ROUND, UsageSample},
 };
 
 /// Items by signal, in the order of `Signal::ALL`.
@@ -22,7 +22,7 @@ impl App {
     /// `/metrics`.
     pub async fn observe(&self) {
         loop {
-            self.look().await;
+            self.observe_once().await;
             // Imports and `foreach` change the graph without a reload.
             self.mark_orphans().await;
             tokio::time::sleep(INTERVAL).await;
@@ -36,12 +36,13 @@ impl App {
             let ends = views.iter().filter(|view| !view.hands_on);
             let samples = ends.clone().map(|view| async {
                 match self.port(&view.id).await {
-                    Some(port) => Sample::of(&port).await,
-                    None => Sample::default(),
+                    Some(port) => UsageSample::of(&port).await,
+                    None => UsageSample::default(),
                 }
             });
             let (samples, ()) = tokio::join!(join_all(samples), tokio::time::sleep(ROUND));
-            let samples: HashMap<&str, Sample> = ends.map(|view| &*view.id).zip(samples).collect();
+            let samples: HashMap<&str, UsageSample> =
+                ends.map(|view| &*view.id).zip(samples).collect();
             for view in self.components().await {
                 if let Some(sample) = samples.get(&*view.id) {
                     self.usage.reckon(&view.id, view.taken, sample);
@@ -51,7 +52,7 @@ impl App {
         }
     }
 
-    async fn look(&self) {
+    async fn observe_once(&self) {
         let views = self.components().await;
         let ledger = self.services.ledger();
         let handing_on = views.iter().filter(|view| view.hands_on);

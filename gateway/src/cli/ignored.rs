@@ -11,13 +11,13 @@ pub(crate) struct IgnoredFlag {
     /// The name without leading dashes. A name that ends in a dot matches all flags with that
     /// prefix.
     pub(crate) name: &'static str,
-    kind: Kind,
+    kind: FlagKind,
     /// The reason shown in the warning.
     pub(crate) why: &'static str,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum FlagKind {
     /// Takes a value, which may be the next argument.
     Text,
     /// A boolean flag. The payload is the value that matches Corten's behaviour.
@@ -25,12 +25,12 @@ enum Kind {
 }
 
 const fn text(name: &'static str, why: &'static str) -> IgnoredFlag {
-    let kind = Kind::Text;
+    let kind = FlagKind::Text;
     IgnoredFlag { name, kind, why }
 }
 
 const fn switch(state: bool, name: &'static str, why: &'static str) -> IgnoredFlag {
-    let kind = Kind::Switch(state);
+    let kind = FlagKind::Switch(state);
     IgnoredFlag { name, kind, why }
 }
 
@@ -100,8 +100,8 @@ impl IgnoredFlag {
     /// For a boolean flag, returns the value that causes no warning.
     pub(crate) fn state(&self) -> Option<bool> {
         match self.kind {
-            Kind::Switch(state) => Some(state),
-            Kind::Text => None,
+            FlagKind::Switch(state) => Some(state),
+            FlagKind::Text => None,
         }
     }
 
@@ -114,8 +114,8 @@ impl IgnoredFlag {
             Some(_) => None,
         };
         match self.kind {
-            Kind::Text => value == Some(""),
-            Kind::Switch(state) => asked == Some(state),
+            FlagKind::Text => value == Some(""),
+            FlagKind::Switch(state) => asked == Some(state),
         }
     }
 }
@@ -148,7 +148,7 @@ pub(super) fn remove_ignored(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<St
             kept.push(argument);
             continue;
         };
-        if unused.kind == Kind::Text && value.is_none() {
+        if unused.kind == FlagKind::Text && value.is_none() {
             arguments.next();
         }
         if !unused.matches_behaviour(value) {

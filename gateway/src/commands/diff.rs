@@ -2,7 +2,7 @@
 
 /// A line of the diff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Line<'t> {
+pub(super) enum DiffLine<'t> {
     Both(&'t str),
     Old(&'t str),
     New(&'t str),
@@ -16,14 +16,14 @@ const HUNK_GAP_LINES: usize = 16;
 const EDITS_MAX: usize = 1000;
 
 /// Returns the diff of two texts.
-pub(super) fn lines<'t>(old: &'t str, new: &'t str) -> Vec<Line<'t>> {
+pub(super) fn lines<'t>(old: &'t str, new: &'t str) -> Vec<DiffLine<'t>> {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
     let (mut old, mut new) = (&*old, &*new);
     let mut found = Vec::with_capacity(old.len().max(new.len()));
     loop {
         let same = old.iter().zip(new).take_while(|(old, new)| old == new);
         let count = same.count();
-        found.extend(old[..count].iter().copied().map(Line::Both));
+        found.extend(old[..count].iter().copied().map(DiffLine::Both));
         (old, new) = (&old[count..], &new[count..]);
         if old.is_empty() && new.is_empty() {
             return found;
@@ -35,7 +35,11 @@ pub(super) fn lines<'t>(old: &'t str, new: &'t str) -> Vec<Line<'t>> {
 
 /// Appends the shortest edit script for the first hunk, using Myers' algorithm. Returns the number
 /// of old and new lines consumed.
-fn first_hunk<'t>(old: &[&'t str], new: &[&'t str], found: &mut Vec<Line<'t>>) -> (usize, usize) {
+fn first_hunk<'t>(
+    old: &[&'t str],
+    new: &[&'t str],
+    found: &mut Vec<DiffLine<'t>>,
+) -> (usize, usize) {
     // For each edit count, the furthest position in the old text that each diagonal reaches.
     let mut rounds: Vec<Vec<usize>> = Vec::new();
     for edits in 0..=EDITS_MAX {
@@ -60,8 +64,8 @@ fn first_hunk<'t>(old: &[&'t str], new: &[&'t str], found: &mut Vec<Line<'t>>) -
         }
         rounds.push(round);
     }
-    found.extend(old.iter().copied().map(Line::Old));
-    found.extend(new.iter().copied().map(Line::New));
+    found.extend(old.iter().copied().map(DiffLine::Old));
+    found.extend(new.iter().copied().map(DiffLine::New));
     (old.len(), new.len())
 }
 
@@ -84,7 +88,7 @@ fn backtrack<'t>(
     new: &[&'t str],
     rounds: &[Vec<usize>],
     (mut x, mut y): (usize, usize),
-    found: &mut Vec<Line<'t>>,
+    found: &mut Vec<DiffLine<'t>>,
 ) {
     let first = found.len();
     for (edits, before) in rounds.iter().enumerate().rev() {
@@ -92,17 +96,17 @@ fn backtrack<'t>(
         let (entered, is_removed) = step(before, x + edits - y);
         while x > entered {
             (x, y) = (x - 1, y - 1);
-            found.push(Line::Both(old[x]));
+            found.push(DiffLine::Both(old[x]));
         }
         if is_removed {
             x -= 1;
-            found.push(Line::Old(old[x]));
+            found.push(DiffLine::Old(old[x]));
         } else {
             y -= 1;
-            found.push(Line::New(new[y]));
+            found.push(DiffLine::New(new[y]));
         }
     }
-    found.extend(old[..x].iter().rev().copied().map(Line::Both));
+    found.extend(old[..x].iter().rev().copied().map(DiffLine::Both));
     found[first..].reverse();
 }
 
@@ -116,9 +120,9 @@ mod tests {
         lines(old, new)
             .into_iter()
             .map(|line| match line {
-                Line::Both(text) => format!(" {text}"),
-                Line::Old(text) => format!("-{text}"),
-                Line::New(text) => format!("+{text}"),
+                DiffLine::Both(text) => format!(" {text}"),
+                DiffLine::Old(text) => format!("-{text}"),
+                DiffLine::New(text) => format!("+{text}"),
             })
             .collect()
     }
@@ -149,12 +153,12 @@ mod tests {
             let (mut left, mut right) = (Vec::new(), Vec::new());
             for line in lines(&old, &new) {
                 match line {
-                    Line::Both(text) => {
+                    DiffLine::Both(text) => {
                         left.push(text);
                         right.push(text);
                     }
-                    Line::Old(text) => left.push(text),
-                    Line::New(text) => right.push(text),
+                    DiffLine::Old(text) => left.push(text),
+                    DiffLine::New(text) => right.push(text),
                 }
             }
             prop_assert_eq!(left, old.lines().collect::<Vec<_>>());

@@ -7,7 +7,7 @@ use lsp_server::Connection;
 use super::fail;
 use crate::{
     cli::LspOptions,
-    lsp::{self, Options},
+    lsp::{self, ServerOptions},
 };
 
 /// Runs until the editor requests shutdown or closes standard input.
@@ -18,7 +18,7 @@ pub fn lsp(options: &LspOptions) -> ExitCode {
     let (connection, threads) = Connection::stdio();
     let served = lsp::serve(
         &connection,
-        Options {
+        ServerOptions {
             stability: options.config.stability.into(),
             folder: options.folder,
         },

@@ -13,7 +13,7 @@ use protos::{Budget, Signal, json};
 use serde_json::Value;
 
 use super::{
-    diff::{Line, lines},
+    diff::{DiffLine, lines},
     fail, write_out,
 };
 use crate::{cli::OttlOptions, test_mode::text::signal};
@@ -213,10 +213,10 @@ fn print_value(value: &Value, indent: usize, out: &mut String) {
 const CONTEXT_LINES: usize = 3;
 
 /// Appends the changed lines and their context.
-pub(super) fn write_hunks(lines: &[Line<'_>], out: &mut String) {
+pub(super) fn write_hunks(lines: &[DiffLine<'_>], out: &mut String) {
     let mut is_near = vec![false; lines.len()];
     for (place, line) in lines.iter().enumerate() {
-        if !matches!(line, Line::Both(_)) {
+        if !matches!(line, DiffLine::Both(_)) {
             let last = lines.len().min(place + CONTEXT_LINES + 1);
             is_near[place.saturating_sub(CONTEXT_LINES)..last].fill(true);
         }
@@ -231,9 +231,9 @@ pub(super) fn write_hunks(lines: &[Line<'_>], out: &mut String) {
             out.push_str("@@\n");
         }
         let (sign, text) = match line {
-            Line::Both(text) => (' ', text),
-            Line::Old(text) => ('-', text),
-            Line::New(text) => ('+', text),
+            DiffLine::Both(text) => (' ', text),
+            DiffLine::Old(text) => ('-', text),
+            DiffLine::New(text) => ('+', text),
         };
         out.push(sign);
         out.push_str(text);

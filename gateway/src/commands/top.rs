@@ -27,7 +27,7 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 /// Refreshes the status until the user presses `q` or interrupts the process.
 pub fn top(options: &TopOptions) -> ExitCode {
     let ended = wait(async {
-        let keyboard = io::stdout().is_terminal().then(Keyboard::open).flatten();
+        let keyboard = io::stdout().is_terminal().then(RawTerminal::open).flatten();
         match keyboard {
             Some(keyboard) => tokio::select! {
                 ended = refresh(options) => ended,
@@ -92,11 +92,11 @@ fn crop(text: &str, rows: usize, columns: usize) -> String {
 }
 
 /// Standard input with line buffering and echo disabled. Dropping it restores the terminal.
-struct Keyboard {
+struct RawTerminal {
     original: Termios,
 }
 
-impl Keyboard {
+impl RawTerminal {
     /// Returns `None` if standard input is not a terminal.
     fn open() -> Option<Self> {
         let original = tcgetattr(io::stdin()).ok()?;
@@ -131,7 +131,7 @@ impl Keyboard {
     }
 }
 
-impl Drop for Keyboard {
+impl Drop for RawTerminal {
     fn drop(&mut self) {
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.original);
     }

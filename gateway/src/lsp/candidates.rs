@@ -4,7 +4,7 @@ use syntax::SourceFile;
 
 use super::{
     completion::{Suggestion, suggestions},
-    documents::{Configuration, File},
+    documents::{ConfigFile, ConfigurationFiles},
 };
 
 /// Maximum number of completions. Typing another character narrows the list.
@@ -12,7 +12,7 @@ const CANDIDATES_MAX: usize = 50;
 
 /// The completions at a cursor position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Candidates {
+pub struct CompletionCandidates {
     /// Number of bytes before and after the cursor that a completion replaces.
     pub replaces: (usize, usize),
     /// Whether the cursor is in an attribute value.
@@ -36,24 +36,24 @@ pub struct Candidate {
 
 /// Returns the completions for a block with the cursor between `before` and `behind`. `beside`
 /// holds the sibling blocks that can be referenced.
-pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> Candidates {
+pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> CompletionCandidates {
     let texts = std::iter::once(format!("{before}{behind}")).chain(beside);
     let files = texts.enumerate().filter_map(|(number, text)| {
         let name = format!("block-{number}");
-        Some(File {
+        Some(ConfigFile {
             uri: name.parse().ok()?,
             source: SourceFile::new(name, text),
         })
     });
-    let unit = Configuration {
+    let unit = ConfigurationFiles {
         files: files.collect(),
     };
     let Some((context, suggestions)) = suggestions(&unit, before.len() as u32) else {
-        return Candidates::default();
+        return CompletionCandidates::default();
     };
     // The editor holds exactly one block, so there are no top-level completions.
     if context.owner().is_none() {
-        return Candidates::default();
+        return CompletionCandidates::default();
     }
     let replaces = (
         before.len().saturating_sub(context.word.start as usize),
@@ -74,7 +74,7 @@ pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> Candidates
     let mut ranked: Vec<(bool, Suggestion)> = ranked.collect();
     ranked.sort_by_key(|(is_inside, _)| *is_inside);
     let all = ranked.into_iter().take(CANDIDATES_MAX);
-    Candidates {
+    CompletionCandidates {
         replaces,
         is_value: context.attribute.is_some(),
         all: all.map(|(_, choice)| candidate(choice, indent)).collect(),
@@ -111,13 +111,13 @@ mod tests {
     use super::*;
 
     /// Returns the completions at the `|` in the text.
-    fn at(text: &str) -> Candidates {
+    fn at(text: &str) -> CompletionCandidates {
         let (before, behind) = text.split_once('|').unwrap();
         let beside = "loki.write \"next\" {\n}\nloki.process \"other\" {\n}";
         candidates(before, behind, vec![beside.to_owned()])
     }
 
-    fn labels(found: &Candidates) -> Vec<&str> {
+    fn labels(found: &CompletionCandidates) -> Vec<&str> {
         found.all.iter().map(|one| one.label.as_str()).collect()
     }
 

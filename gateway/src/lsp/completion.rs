@@ -7,19 +7,19 @@ use lsp_types::{
 use syntax::{Field, FieldKind, Schema, Value, ast::Block, stdlib::Library};
 
 use super::{
-    context::{Context, TEMPLATE},
-    documents::Configuration,
+    context::{CursorContext, TEMPLATE},
+    documents::ConfigurationFiles,
     hover, position,
     scope::{self, ScopeNames},
 };
 use crate::{
-    graph::{Definition, Label, STRUCTURAL, standard_library},
+    graph::{Definition, LabelRequirement, STRUCTURAL, standard_library},
     reference,
     registry::{TABLE, VOCABULARY},
 };
 
 /// Returns the LSP completion items at an offset.
-pub(super) fn at(unit: &Configuration, offset: u32, snippets: bool) -> Vec<CompletionItem> {
+pub(super) fn at(unit: &ConfigurationFiles, offset: u32, snippets: bool) -> Vec<CompletionItem> {
     let (Some(document), Some((context, suggestions))) =
         (unit.document(), suggestions(unit, offset))
     else {
@@ -33,8 +33,11 @@ pub(super) fn at(unit: &Configuration, offset: u32, snippets: bool) -> Vec<Compl
 }
 
 /// Returns the completions at an offset, with its context.
-pub(super) fn suggestions(unit: &Configuration, offset: u32) -> Option<(Context, Vec<Suggestion>)> {
-    let context = Context::at(unit.document()?, offset);
+pub(super) fn suggestions(
+    unit: &ConfigurationFiles,
+    offset: u32,
+) -> Option<(CursorContext, Vec<Suggestion>)> {
+    let context = CursorContext::at(unit.document()?, offset);
     let suggestions = match &context.attribute {
         _ if context.in_comment => Vec::new(),
         None if context.in_string => Vec::new(),
@@ -86,11 +89,11 @@ impl Suggestion {
 }
 
 /// Returns the blocks allowed at the top level, in a `declare` or in a template.
-fn blocks(unit: &Configuration, context: &Context) -> Vec<Suggestion> {
+fn blocks(unit: &ConfigurationFiles, context: &CursorContext) -> Vec<Suggestion> {
     let (spaces, _) = context.split();
     let innermost = spaces.last().map(|space| space.name.as_str());
     let fits = |definition: &&Definition| {
-        innermost.is_none() || matches!(definition.label, Label::Required)
+        innermost.is_none() || matches!(definition.label, LabelRequirement::Required)
     };
     let is_allowed =
         |name: &&&str| innermost == Some("declare") || !matches!(**name, "argument" | "export");
@@ -117,7 +120,7 @@ fn labelled(name: &str, detail: &str) -> Suggestion {
 }
 
 /// Returns the attributes and blocks allowed in the innermost block.
-fn statements(context: &Context) -> Vec<Suggestion> {
+fn statements(context: &CursorContext) -> Vec<Suggestion> {
     let mut suggestions = context.schema().map(fields).unwrap_or_default();
     if let [.., last] = context.blocks.as_slice()
         && last.name == "foreach"
@@ -136,8 +139,8 @@ fn statements(context: &Context) -> Vec<Suggestion> {
 fn component(definition: &Definition) -> Suggestion {
     let name = definition.name;
     let text = match definition.label {
-        Label::Required => format!("{name} \"${{1:default}}\" {{\n\t$0\n}}"),
-        Label::None => format!("{name} {{\n\t$0\n}}"),
+        LabelRequirement::Required => format!("{name} \"${{1:default}}\" {{\n\t$0\n}}"),
+        LabelRequirement::None => format!("{name} {{\n\t$0\n}}"),
     };
     Suggestion {
         label: name.to_owned(),
@@ -173,7 +176,7 @@ fn field(field: &Field) -> Suggestion {
 }
 
 /// Returns the possible values of an attribute.
-fn values(unit: &Configuration, context: &Context, field: &Field) -> Vec<Suggestion> {
+fn values(unit: &ConfigurationFiles, context: &CursorContext, field: &Field) -> Vec<Suggestion> {
     let quote = if context.in_string { "" } else { "\"" };
     let mut suggestions: Vec<Suggestion> = field
         .keywords
@@ -214,7 +217,7 @@ fn element(type_name: &str) -> &str {
 }
 
 /// Returns the exports of other components that have a compatible type.
-fn references(unit: &Configuration, context: &Context, wanted: &str) -> Vec<Suggestion> {
+fn references(unit: &ConfigurationFiles, context: &CursorContext, wanted: &str) -> Vec<Suggestion> {
     let own = context.owner().map(|block| block.id.as_str());
     let names = ScopeNames::at(unit, context);
     let mut suggestions = Vec::new();

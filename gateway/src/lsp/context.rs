@@ -10,7 +10,7 @@ pub(super) const TEMPLATE: &str = "template";
 
 /// The context of a cursor position.
 #[derive(Debug, Default)]
-pub(super) struct Context {
+pub(super) struct CursorContext {
     /// The enclosing blocks, outermost first.
     pub(super) blocks: Vec<EnclosingBlock>,
     /// The attribute whose value contains the cursor.
@@ -38,7 +38,7 @@ enum OpenBracket {
     Value,
 }
 
-impl Context {
+impl CursorContext {
     /// Returns the context at an offset.
     pub(super) fn at(source: &SourceFile, offset: u32) -> Self {
         let (lexed, _) = lex(source);
@@ -190,7 +190,7 @@ mod tests {
     fn at(text: &str) -> (String, Option<String>, String, bool) {
         let offset = text.find('|').unwrap();
         let source = SourceFile::new("t", text.replacen('|', "", 1));
-        let context = Context::at(&source, offset as u32);
+        let context = CursorContext::at(&source, offset as u32);
         let ids: Vec<_> = context
             .blocks
             .iter()

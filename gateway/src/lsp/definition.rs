@@ -4,16 +4,16 @@ use lsp_types::Location;
 use syntax::ast::Block;
 
 use super::{
-    context::Context,
-    documents::{Configuration, File},
+    context::CursorContext,
+    documents::{ConfigFile, ConfigurationFiles},
     position,
     scope::ScopeNames,
 };
 
 /// Returns the header of the block that the name at an offset refers to.
-pub(super) fn at(unit: &Configuration, offset: u32) -> Option<Location> {
+pub(super) fn at(unit: &ConfigurationFiles, offset: u32) -> Option<Location> {
     let document = unit.document()?;
-    let context = Context::at(document, offset);
+    let context = CursorContext::at(document, offset);
     context.attribute.as_ref()?;
     let (file, block, _) = resolve(unit, &context, document.slice(context.word))?;
     Some(Location {
@@ -24,10 +24,10 @@ pub(super) fn at(unit: &Configuration, offset: u32) -> Option<Location> {
 
 /// Resolves a path to a block. Returns its file, the block and the rest of the path.
 pub(super) fn resolve<'a>(
-    unit: &'a Configuration,
-    context: &Context,
+    unit: &'a ConfigurationFiles,
+    context: &CursorContext,
     path: &'a str,
-) -> Option<(&'a File, Block, &'a str)> {
+) -> Option<(&'a ConfigFile, Block, &'a str)> {
     let blocks = ScopeNames::at(unit, context).blocks.into_iter();
     // Inner scopes shadow outer ones.
     let mut inner_first = blocks.rev();

@@ -24,24 +24,24 @@ const FILES_MAX: usize = 256;
 
 /// The open documents by URI.
 #[derive(Debug, Default)]
-pub(super) struct Documents {
+pub(super) struct DocumentStore {
     open: BTreeMap<Uri, SourceFile>,
 }
 
 /// A file of a configuration.
 #[derive(Clone, Debug)]
-pub(super) struct File {
+pub(super) struct ConfigFile {
     pub(super) uri: Uri,
     pub(super) source: SourceFile,
 }
 
 /// The files of one configuration. The requested document comes first.
 #[derive(Clone, Debug)]
-pub(super) struct Configuration {
-    pub(super) files: Vec<File>,
+pub(super) struct ConfigurationFiles {
+    pub(super) files: Vec<ConfigFile>,
 }
 
-impl Documents {
+impl DocumentStore {
     pub(super) fn set(&mut self, uri: &Uri, text: String) {
         let name = path(uri).map_or_else(|| uri.to_string(), |path| path.display().to_string());
         self.open.insert(uri.clone(), SourceFile::new(name, text));
@@ -61,28 +61,28 @@ impl Documents {
     }
 
     /// The configuration that an open document belongs to.
-    pub(super) fn unit(&self, uri: &Uri, folder: bool) -> Configuration {
-        let mut files: Vec<File> = Vec::new();
+    pub(super) fn unit(&self, uri: &Uri, folder: bool) -> ConfigurationFiles {
+        let mut files: Vec<ConfigFile> = Vec::new();
         if let Some(source) = self.open.get(uri) {
             let (uri, source) = (uri.clone(), source.clone());
-            files.push(File { uri, source });
+            files.push(ConfigFile { uri, source });
         }
         if folder && let Some(asked) = path(uri) {
             let beside = siblings(&asked).into_iter().filter(|path| *path != asked);
             files.extend(beside.filter_map(|path| self.file(&path)));
         }
-        Configuration { files }
+        ConfigurationFiles { files }
     }
 
     /// Returns the editor's version of a file if it is open, or else reads it from disk.
-    fn file(&self, at: &Path) -> Option<File> {
+    fn file(&self, at: &Path) -> Option<ConfigFile> {
         let open = self
             .open
             .iter()
             .find(|(uri, _)| path(uri).as_deref() == Some(at));
         if let Some((uri, source)) = open {
             let (uri, source) = (uri.clone(), source.clone());
-            return Some(File { uri, source });
+            return Some(ConfigFile { uri, source });
         }
         let mut bytes = Vec::new();
         let file = fs::File::open(at).ok()?;
@@ -92,7 +92,7 @@ impl Documents {
             .ok()?;
         let source = SourceFile::from_bytes(at.display().to_string(), &bytes);
         let uri = format!("file://{}", utf8_percent_encode(at.to_str()?, URI_ESCAPED));
-        Some(File {
+        Some(ConfigFile {
             uri: uri.parse().ok()?,
             source,
         })
@@ -120,7 +120,7 @@ fn siblings(file: &Path) -> Vec<PathBuf> {
     found
 }
 
-impl Configuration {
+impl ConfigurationFiles {
     /// Returns the requested document.
     pub(super) fn document(&self) -> Option<&SourceFile> {
         self.files.first().map(|file| &file.source)

@@ -3,13 +3,13 @@
 use lsp_types::{Hover, HoverContents, MarkupContent, MarkupKind};
 use syntax::Field;
 
-use super::{context::Context, definition::resolve, documents::Configuration, position};
+use super::{context::CursorContext, definition::resolve, documents::ConfigurationFiles, position};
 use crate::{graph::Definition, reference, registry::VOCABULARY};
 
 /// Returns the hover text at an offset.
-pub(super) fn at(unit: &Configuration, offset: u32) -> Option<Hover> {
+pub(super) fn at(unit: &ConfigurationFiles, offset: u32) -> Option<Hover> {
     let document = unit.document()?;
-    let context = Context::at(document, offset);
+    let context = CursorContext::at(document, offset);
     let word = document.slice(context.word);
     let value = match (context.attribute.is_some(), context.owner().is_none()) {
         _ if context.in_string || word.is_empty() => return None,
@@ -49,7 +49,7 @@ pub(super) fn field(field: &Field) -> String {
 }
 
 /// Describes the component and export that a path refers to.
-fn reference_to(unit: &Configuration, context: &Context, path: &str) -> Option<String> {
+fn reference_to(unit: &ConfigurationFiles, context: &CursorContext, path: &str) -> Option<String> {
     let (_, block, rest) = resolve(unit, context, path)?;
     let definition = VOCABULARY.definition(&block.name.dotted())?;
     let export = rest

@@ -29,8 +29,8 @@ use lsp_types::{
 use serde_json::{Value, json};
 
 use crate::graph::Stability;
-pub use candidates::{Candidate, Candidates, candidates};
-use documents::Documents;
+pub use candidates::{Candidate, CompletionCandidates, candidates};
+use documents::DocumentStore;
 
 /// Debounce delay for validation: longer than the gap between keystrokes, shorter than a pause in
 /// typing.
@@ -38,7 +38,7 @@ const DEBOUNCE: Duration = Duration::from_millis(150);
 
 /// Options of the language server.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub struct ServerOptions {
     /// The minimum stability level of components.
     pub stability: Stability,
     /// Whether all `*.alloy` files in a directory form one configuration.
@@ -49,17 +49,17 @@ pub struct Options {
 ///
 /// # Errors
 /// Returns protocol errors.
-pub fn serve(connection: &Connection, options: Options) -> Result<(), String> {
+pub fn serve(connection: &Connection, options: ServerOptions) -> Result<(), String> {
     let offered = serde_json::to_value(capabilities()).map_err(|error| error.to_string())?;
     let client = connection
         .initialize(offered)
         .map_err(|error| error.to_string())?;
     let snippets = "/capabilities/textDocument/completion/completionItem/snippetSupport";
-    let server = Server {
+    let server = LanguageServer {
         connection,
         options,
         snippets: client.pointer(snippets) == Some(&Value::Bool(true)),
-        documents: Documents::default(),
+        documents: DocumentStore::default(),
         stale: BTreeSet::new(),
     };
     server.run()
@@ -79,17 +79,17 @@ fn capabilities() -> ServerCapabilities {
     }
 }
 
-struct Server<'a> {
+struct LanguageServer<'a> {
     connection: &'a Connection,
-    options: Options,
+    options: ServerOptions,
     /// Whether the editor supports snippets in completions.
     snippets: bool,
-    documents: Documents,
+    documents: DocumentStore,
     /// Documents that changed since they were last validated.
     stale: BTreeSet<Uri>,
 }
 
-impl Server<'_> {
+impl LanguageServer<'_> {
     fn run(mut self) -> Result<(), String> {
         let receiver = &self.connection.receiver;
         loop {

@@ -7,14 +7,14 @@ use syntax::{
 };
 
 use super::{
-    context::{Context, TEMPLATE},
-    documents::{Configuration, File},
+    context::{CursorContext, TEMPLATE},
+    documents::{ConfigFile, ConfigurationFiles},
 };
 
 /// The names in scope at a position.
 pub(super) struct ScopeNames<'a> {
     /// The blocks with their files.
-    pub(super) blocks: Vec<(&'a File, Block)>,
+    pub(super) blocks: Vec<(&'a ConfigFile, Block)>,
     /// The usable `declare` blocks, including those of enclosing scopes.
     pub(super) declares: Vec<Block>,
     /// The loop variables of enclosing `foreach` blocks.
@@ -23,7 +23,7 @@ pub(super) struct ScopeNames<'a> {
 
 impl<'a> ScopeNames<'a> {
     /// Collects the names in scope at a context in the requested document.
-    pub(super) fn at(unit: &'a Configuration, context: &Context) -> Self {
+    pub(super) fn at(unit: &'a ConfigurationFiles, context: &CursorContext) -> Self {
         let mut names = Self {
             blocks: Vec::new(),
             declares: Vec::new(),

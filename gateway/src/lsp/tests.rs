@@ -23,16 +23,16 @@ otelcol.exporter.debug \"out\" { /* \u{1F600} */ verbosity = \"basc\" }
 ";
 
 /// A mock editor whose server runs in a thread.
-struct Editor {
+struct MockEditor {
     connection: Connection,
     server: Option<JoinHandle<Result<(), String>>>,
     last: i32,
 }
 
-impl Editor {
+impl MockEditor {
     fn start(folder: bool) -> Self {
         let (server, connection) = Connection::memory();
-        let options = Options {
+        let options = ServerOptions {
             stability: Stability::GenerallyAvailable,
             folder,
         };
@@ -130,7 +130,7 @@ fn labels(items: &Value) -> Vec<&str> {
 
 #[test]
 fn diagnostics_have_positions_and_clear_when_fixed() {
-    let editor = Editor::start(false);
+    let editor = MockEditor::start(false);
     editor.open(URI, PIPELINE);
     let (uri, found) = editor.diagnostics();
     assert_eq!(uri, URI);
@@ -161,7 +161,7 @@ fn diagnostics_have_positions_and_clear_when_fixed() {
 
 #[test]
 fn hover_shows_the_reference() {
-    let mut editor = Editor::start(false);
+    let mut editor = MockEditor::start(false);
     editor.open(URI, "");
     let (before, behind) = ("otelcol.exporter.debug \"out\" { }\n", "\n");
     for (text, expected) in [
@@ -197,7 +197,7 @@ fn hover_shows_the_reference() {
 
 #[test]
 fn completion_depends_on_context() {
-    let mut editor = Editor::start(false);
+    let mut editor = MockEditor::start(false);
     editor.open(URI, "");
     let inside = |text: &str| {
         format!("otelcol.exporter.debug \"out\" {{ }}\notelcol.auth.basic \"b\" {{ }}\n{text}")
@@ -310,7 +310,7 @@ fn completion_depends_on_context() {
 
 #[test]
 fn formatting_matches_fmt_and_skips_invalid_documents() {
-    let mut editor = Editor::start(false);
+    let mut editor = MockEditor::start(false);
     let params = json!({ "textDocument": { "uri": URI }, "options": { "tabSize": 4, "insertSpaces": true } });
     for (text, expected) in [
         (
@@ -336,7 +336,7 @@ fn definition_resolves_across_files() {
     let uri = |name: &str| format!("file://{}/{name}", folder.path().display());
     let receiver = PIPELINE.lines().take(7).collect::<Vec<_>>().join("\n");
     for (in_folder, errors) in [(true, 0), (false, 1)] {
-        let mut editor = Editor::start(in_folder);
+        let mut editor = MockEditor::start(in_folder);
         editor.open(&uri("a.alloy"), &receiver);
         let (_, found) = editor.diagnostics();
         assert_eq!(found.len(), errors, "{found:?}");
@@ -360,7 +360,7 @@ fn definition_resolves_across_files() {
 
 #[test]
 fn unsupported_and_invalid_requests_return_errors() {
-    let mut editor = Editor::start(false);
+    let mut editor = MockEditor::start(false);
     let refused = editor.request("textDocument/rename", json!({}));
     assert!(refused.unwrap_err().contains("not supported"));
     let place =

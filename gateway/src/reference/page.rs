@@ -7,7 +7,7 @@ use syntax::{Field, FieldKind, Schema};
 use super::{MARK, markdown, usage};
 use crate::{
     alloy,
-    graph::{Definition, Known, Label},
+    graph::{AlloyComponent, Definition, LabelRequirement},
     registry::VOCABULARY,
 };
 
@@ -25,7 +25,7 @@ pub fn component(definition: &Definition) -> String {
     let schema = (definition.arguments)();
     out.push_str("\n## Arguments\n\n");
     attributes(&mut out, schema, "This component has no arguments.");
-    let blocks = Blocks::of(schema);
+    let blocks = NestedBlocks::of(schema);
     blocks.list(&mut out);
     blocks.sections(&mut out);
     exports(&mut out, (definition.exports)());
@@ -37,7 +37,10 @@ pub fn component(definition: &Definition) -> String {
 /// Describes the stability level in Corten and Alloy, and whether the block takes a label.
 fn stability_note(definition: &Definition) -> String {
     let mut text = format!("Stability: {}.", definition.stability.as_str());
-    match VOCABULARY.known(definition.name).map(Known::stability) {
+    match VOCABULARY
+        .known(definition.name)
+        .map(AlloyComponent::stability)
+    {
         None => text.push_str(" This block does not exist in Alloy."),
         Some(there) if there != definition.stability.as_str() => {
             let _ = write!(text, " In Alloy it is {there}.");
@@ -45,8 +48,8 @@ fn stability_note(definition: &Definition) -> String {
         Some(_) => {}
     }
     text.push_str(match definition.label {
-        Label::Required => " Each instance requires a unique label.",
-        Label::None => " This block takes no label and can appear only once.",
+        LabelRequirement::Required => " Each instance requires a unique label.",
+        LabelRequirement::None => " This block takes no label and can appear only once.",
     });
     text
 }
@@ -148,7 +151,7 @@ fn missing(out: &mut String, definition: &Definition) {
 }
 
 /// The nested blocks of a component, each documented once.
-struct Blocks {
+struct NestedBlocks {
     found: Vec<NestedBlock>,
 }
 
@@ -161,7 +164,7 @@ struct NestedBlock {
     same_as: Option<String>,
 }
 
-impl Blocks {
+impl NestedBlocks {
     fn of(schema: &'static Schema) -> Self {
         let mut blocks = Self { found: Vec::new() };
         blocks.add("", schema, &mut HashMap::new());

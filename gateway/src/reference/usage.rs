@@ -5,7 +5,7 @@ use std::fmt::Write;
 use syntax::{Field, FieldKind, Schema, SourceFile};
 
 use crate::{
-    graph::{Definition, Label},
+    graph::{Definition, LabelRequirement},
     registry::TABLE,
 };
 
@@ -15,7 +15,7 @@ const DEPTH_MAX: usize = 8;
 /// Returns the formatted example.
 pub(super) fn skeleton(definition: &Definition) -> String {
     let mut text = definition.name.to_owned();
-    if definition.label == Label::Required {
+    if definition.label == LabelRequirement::Required {
         text.push_str(" \"LABEL\"");
     }
     body(&mut text, (definition.arguments)(), 0);

@@ -19,7 +19,7 @@ use protos::{
 };
 use serde_json::{Value, json};
 
-use super::Family;
+use super::TelemetryFamily;
 use crate::batch::{
     Content, Entry, Labels, Loki, Otlp, Payload, Profile, Prometheus, Pyroscope, Stream,
 };
@@ -49,23 +49,23 @@ const UNTOLD: i64 = i64::MIN;
 ///
 /// # Errors
 /// Fails if an item is not valid for the family.
-pub(crate) fn payloads(family: Family, texts: &[String]) -> Result<Vec<Payload>, String> {
+pub(crate) fn payloads(family: TelemetryFamily, texts: &[String]) -> Result<Vec<Payload>, String> {
     match family {
-        Family::Loki => {
-            let lines = texts.iter().map(|text| Line::read(text).entry());
+        TelemetryFamily::Loki => {
+            let lines = texts.iter().map(|text| TestLine::read(text).entry());
             let lines = lines.map(|(labels, entry)| (Arc::new(labels), entry));
             Ok(vec![Payload::Loki(Loki::gather(lines))])
         }
-        Family::Prometheus => {
+        TelemetryFamily::Prometheus => {
             let series = samples(texts, clock::milliseconds())?;
             Ok(vec![Payload::Prometheus(series)])
         }
-        Family::Otlp => {
+        TelemetryFamily::Otlp => {
             let (mut payloads, mut lines) = (Vec::new(), Vec::new());
             for text in texts {
                 match request(text)? {
                     Some((signal, body)) => payloads.push(otlp(signal, body)),
-                    None => lines.push(Line::read(text).record()),
+                    None => lines.push(TestLine::read(text).record()),
                 }
             }
             if !lines.is_empty() {
@@ -77,7 +77,7 @@ pub(crate) fn payloads(family: Family, texts: &[String]) -> Result<Vec<Payload>,
             }
             Ok(payloads)
         }
-        Family::Pyroscope => {
+        TelemetryFamily::Pyroscope => {
             let profiles = texts.iter().map(|text| match labels(text) {
                 Some((labels, "")) => Ok(Profile {
                     labels,
@@ -176,14 +176,14 @@ pub(crate) fn streams(request: &[u8]) -> Loki {
 }
 
 /// A log line with optional timestamp, labels and metadata.
-struct Line<'t> {
+struct TestLine<'t> {
     time: Option<Timestamp>,
     labels: Option<Labels>,
     metadata: Option<Labels>,
     text: &'t str,
 }
 
-impl<'t> Line<'t> {
+impl<'t> TestLine<'t> {
     fn read(text: &'t str) -> Self {
         let timed = text.split_once(' ').and_then(|(time, rest)| {
             let time = time.parse::<Timestamp>().ok()?;
@@ -269,7 +269,7 @@ fn labels(text: &str) -> Option<(Labels, &str)> {
 
 /// Expected and actual output.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Sides {
+pub(crate) enum OutputComparison {
     /// Items whose order does not matter.
     Items {
         /// The expected items.
@@ -289,7 +289,7 @@ pub(crate) enum Sides {
 ///
 /// # Errors
 /// Fails if the expected output cannot be parsed.
-pub(crate) fn compare(expected: &[String], came: &[Payload]) -> Result<Sides, String> {
+pub(crate) fn compare(expected: &[String], came: &[Payload]) -> Result<OutputComparison, String> {
     let mut requests = Vec::new();
     for text in expected {
         requests.extend(request(text)?);
@@ -302,7 +302,7 @@ pub(crate) fn compare(expected: &[String], came: &[Payload]) -> Result<Sides, St
         let came = came.filter(|otlp| otlp.signal() == signal);
         let came: Result<Vec<Bytes>, _> = came.map(Otlp::bytes).collect();
         let came = came.map_err(|error| error.to_string())?;
-        return Ok(Sides::Request {
+        return Ok(OutputComparison::Request {
             signal,
             expected: protos::merge(&bodies),
             came: protos::merge(&came),
@@ -321,7 +321,7 @@ pub(crate) fn compare(expected: &[String], came: &[Payload]) -> Result<Sides, St
         };
         let came = came.iter().filter_map(|payload| payload.prometheus().ok());
         let came = came.flat_map(|series| prometheus::echo::samples(series.body()));
-        return Ok(Sides::Items {
+        return Ok(OutputComparison::Items {
             came: came.map(write).collect(),
             expected: expected.into_iter().map(write).collect(),
         });
@@ -332,20 +332,22 @@ pub(crate) fn compare(expected: &[String], came: &[Payload]) -> Result<Sides, St
             Some((labels, "")) => labels.to_string(),
             _ => text.clone(),
         };
-        let came = came.iter().flat_map(|payload| items(payload, Shown::ALL));
-        return Ok(Sides::Items {
+        let came = came
+            .iter()
+            .flat_map(|payload| items(payload, DisplayedFields::ALL));
+        return Ok(OutputComparison::Items {
             came: came.collect(),
             expected: expected.iter().map(write).collect(),
         });
     }
-    let lines: Vec<Line<'_>> = expected.iter().map(|text| Line::read(text)).collect();
-    let shown = Shown {
+    let lines: Vec<TestLine<'_>> = expected.iter().map(|text| TestLine::read(text)).collect();
+    let shown = DisplayedFields {
         time: lines.iter().any(|line| line.time.is_some()),
         labels: lines.iter().any(|line| line.labels.is_some()),
         metadata: lines.iter().any(|line| line.metadata.is_some()),
     };
     let came = came.iter().flat_map(|payload| items(payload, shown));
-    Ok(Sides::Items {
+    Ok(OutputComparison::Items {
         came: came.collect(),
         expected: lines
             .into_iter()
@@ -371,13 +373,13 @@ fn rounded(text: String) -> String {
 
 /// Which fields of a log line to display.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shown {
+pub(crate) struct DisplayedFields {
     time: bool,
     labels: bool,
     metadata: bool,
 }
 
-impl Shown {
+impl DisplayedFields {
     /// The fields that distinguish lines.
     pub(crate) const ALL: Self = Self {
         time: false,
@@ -391,7 +393,7 @@ impl Shown {
         ..Self::ALL
     };
 
-    fn expected(self, line: &Line<'_>) -> String {
+    fn expected(self, line: &TestLine<'_>) -> String {
         let labels = |labels: &Option<Labels>| labels.clone().unwrap_or_default();
         let time = line.time.map(|time| time.to_string());
         let (own, metadata) = (labels(&line.labels), labels(&line.metadata));
@@ -420,7 +422,7 @@ impl Shown {
 /// form are skipped.
 pub(crate) fn written(payload: &Payload, items_max: NonZeroU64) -> Vec<String> {
     let lines = match payload {
-        Payload::Loki(_) => items(payload, Shown::WHOLE),
+        Payload::Loki(_) => items(payload, DisplayedFields::WHOLE),
         Payload::Prometheus(series) => {
             let samples = prometheus::echo::samples(series.body()).into_iter();
             // This pattern identifies histograms.
@@ -437,14 +439,14 @@ pub(crate) fn written(payload: &Payload, items_max: NonZeroU64) -> Vec<String> {
             let request = first.and_then(|part| json::from_protobuf(signal, &part.body).ok());
             request.into_iter().collect()
         }
-        Payload::Pyroscope(_) => items(payload, Shown::ALL),
+        Payload::Pyroscope(_) => items(payload, DisplayedFields::ALL),
     };
     let count = usize::try_from(items_max.get()).unwrap_or(usize::MAX);
     lines.into_iter().take(count).collect()
 }
 
 /// Formats the items of a payload, one per line.
-pub(crate) fn items(payload: &Payload, shown: Shown) -> Vec<String> {
+pub(crate) fn items(payload: &Payload, shown: DisplayedFields) -> Vec<String> {
     match payload {
         Payload::Loki(loki) => {
             let lines = loki.streams().iter().flat_map(|stream| {
@@ -466,7 +468,7 @@ pub(crate) fn items(payload: &Payload, shown: Shown) -> Vec<String> {
 }
 
 /// Log records as lines, and metrics and spans as JSON.
-fn otlp_items(otlp: &Otlp, shown: Shown) -> Option<Vec<String>> {
+fn otlp_items(otlp: &Otlp, shown: DisplayedFields) -> Option<Vec<String>> {
     let request = json::from_protobuf(otlp.signal(), &otlp.bytes().ok()?).ok()?;
     let request: Value = serde_json::from_str(&request).ok()?;
     let [resources, scopes, items] = match otlp.signal() {
@@ -545,12 +547,16 @@ fn nanoseconds(value: &Value) -> i64 {
 mod tests {
     use super::*;
 
-    fn sides(family: Family, input: &[&str], expected: &[&str]) -> (Vec<String>, Vec<String>) {
+    fn sides(
+        family: TelemetryFamily,
+        input: &[&str],
+        expected: &[&str],
+    ) -> (Vec<String>, Vec<String>) {
         let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
         let input: Vec<String> = own(input);
         let came = payloads(family, &input).unwrap();
         match compare(&own(expected), &came).unwrap() {
-            Sides::Items { expected, came } => (expected, came),
+            OutputComparison::Items { expected, came } => (expected, came),
             other => panic!("{other:?}"),
         }
     }
@@ -564,10 +570,10 @@ mod tests {
             r#"{ job = "a" } {trace="1"} {"a": 1}"#,
             full,
         ] {
-            let (expected, came) = sides(Family::Loki, &[full], &[expected]);
+            let (expected, came) = sides(TelemetryFamily::Loki, &[full], &[expected]);
             assert_eq!(expected, came);
         }
-        let (expected, came) = sides(Family::Loki, &["a line"], &[r#"{job="a"} a line"#]);
+        let (expected, came) = sides(TelemetryFamily::Loki, &["a line"], &[r#"{job="a"} a line"#]);
         assert_eq!(
             (&*expected[0], &*came[0]),
             (r#"{job="a"} a line"#, "{} a line")
@@ -576,14 +582,18 @@ mod tests {
 
     #[test]
     fn profiles_are_compared_by_labels() {
-        let (expected, came) = sides(Family::Pyroscope, &["{a=\"b\"}"], &["{ a = \"b\" }"]);
+        let (expected, came) = sides(
+            TelemetryFamily::Pyroscope,
+            &["{a=\"b\"}"],
+            &["{ a = \"b\" }"],
+        );
         assert_eq!((&*came[0], &expected), ("{a=\"b\"}", &came));
-        assert!(payloads(Family::Pyroscope, &["{a=\"b\"} x".to_owned()]).is_err());
+        assert!(payloads(TelemetryFamily::Pyroscope, &["{a=\"b\"} x".to_owned()]).is_err());
     }
 
     #[test]
     fn lines_become_log_records_for_otlp_components() {
-        let (expected, came) = sides(Family::Otlp, &[r#"{a="b"} x"#], &[r#"{a="b"} x"#]);
+        let (expected, came) = sides(TelemetryFamily::Otlp, &[r#"{a="b"} x"#], &[r#"{a="b"} x"#]);
         assert_eq!(expected, came);
     }
 
@@ -594,7 +604,7 @@ mod tests {
             ("a 0.3999", "a 0.4", false),
             ("a 1767312000000123", "a 1767312000000124", false),
         ] {
-            let (expected, came) = sides(Family::Prometheus, &[input], &[expected]);
+            let (expected, came) = sides(TelemetryFamily::Prometheus, &[input], &[expected]);
             assert_eq!(expected == came, is_same, "{input}");
         }
     }
@@ -606,7 +616,7 @@ mod tests {
         let request = format!(
             r#"{{"resourceLogs": [{{"scopeLogs": [{{"logRecords": [{{"body": {body}}}]}}]}}]}}"#
         );
-        let (expected, came) = sides(Family::Otlp, &[&request], &[r#"{"a":[1,"b"]}"#]);
+        let (expected, came) = sides(TelemetryFamily::Otlp, &[&request], &[r#"{"a":[1,"b"]}"#]);
         assert_eq!(expected, came);
     }
 
@@ -616,11 +626,11 @@ mod tests {
             r#"{"resourceSpans":[{"scopeSpans":[{"spans":[{"name":"a"},{"name":"b"}]}]}]}"#;
         for (family, text) in [
             (
-                Family::Loki,
+                TelemetryFamily::Loki,
                 r#"2026-01-01T00:00:00Z {job="a"} {trace="1"} {"a": 1}"#,
             ),
-            (Family::Prometheus, "up{a=\"2\"} 1 1500"),
-            (Family::Otlp, request),
+            (TelemetryFamily::Prometheus, "up{a=\"2\"} 1 1500"),
+            (TelemetryFamily::Otlp, request),
         ] {
             let payload = payloads(family, &[text.to_owned()]).unwrap().remove(0);
             let all = |payload| written(payload, NonZeroU64::new(10).unwrap());
@@ -628,7 +638,7 @@ mod tests {
             assert_eq!(first.len(), 1);
             assert_eq!(all(&payloads(family, &first).unwrap()[0]), first);
         }
-        let both = payloads(Family::Otlp, &[request.to_owned()]).unwrap();
+        let both = payloads(TelemetryFamily::Otlp, &[request.to_owned()]).unwrap();
         let one = written(&both[0], NonZeroU64::MIN);
         assert!(
             one[0].contains("\"a\"") && !one[0].contains("\"b\""),
@@ -639,12 +649,12 @@ mod tests {
     #[test]
     fn sample_comparison_ignores_formatting() {
         let (expected, came) = sides(
-            Family::Prometheus,
+            TelemetryFamily::Prometheus,
             &["# TYPE up gauge", "up{b=\"1\",a=\"2\"} 1"],
             &["up{ a = \"2\", b = \"1\" } 1.0"],
         );
         assert_eq!(expected, came);
-        let (expected, came) = sides(Family::Prometheus, &["up 1 1500"], &["up 1 2500"]);
+        let (expected, came) = sides(TelemetryFamily::Prometheus, &["up 1 1500"], &["up 1 2500"]);
         assert_eq!((&*expected[0], &*came[0]), ("up 1 2500", "up 1 1500"));
     }
 
@@ -652,11 +662,12 @@ mod tests {
     fn otlp_requests_are_compared_as_requests() {
         let request = r#"{"resourceSpans": [{"scopeSpans": [{"spans": [{"name": "a"}]}]}]}"#;
         let texts = [request.to_owned()];
-        let came = payloads(Family::Otlp, &texts).unwrap();
-        let Sides::Request { expected, came, .. } = compare(&texts, &came).unwrap() else {
+        let came = payloads(TelemetryFamily::Otlp, &texts).unwrap();
+        let OutputComparison::Request { expected, came, .. } = compare(&texts, &came).unwrap()
+        else {
             panic!("not a request");
         };
         assert_eq!(expected, came);
-        assert!(payloads(Family::Otlp, &[request.replace("]}]}", "")]).is_err());
+        assert!(payloads(TelemetryFamily::Otlp, &[request.replace("]}]}", "")]).is_err());
     }
 }

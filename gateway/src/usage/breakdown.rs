@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use protos::{Attribute, LogRecord, Metric, Span, resources};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::Sum;
+use super::GroupTotals;
 use crate::batch::{Batch, Payload, SERVICE_NAME, Signal};
 
 /// The resource attribute that identifies the service.
@@ -13,7 +13,7 @@ const SERVICE_ATTRIBUTE: &str = "service.name";
 
 /// The data model of a payload, which determines the component that can filter it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Form {
+pub enum DataModel {
     /// OTLP.
     Otlp,
     /// Prometheus series.
@@ -26,7 +26,7 @@ pub enum Form {
 
 /// The dimension by which usage is grouped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Kind {
+pub enum UsageDimension {
     /// The service, identified by the label or attribute with this name.
     Service(&'static str),
     /// The metric name.
@@ -41,13 +41,13 @@ pub enum Kind {
 
 /// Identifies one usage group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Key {
+pub struct UsageKey {
     /// The signal.
     pub signal: Signal,
     /// The data model.
-    pub form: Form,
+    pub form: DataModel,
     /// The dimension.
-    pub kind: Kind,
+    pub kind: UsageDimension,
     /// The name of the service, metric, label or tenant.
     pub name: Box<str>,
 }
@@ -55,17 +55,17 @@ pub struct Key {
 /// The totals of one batch.
 struct BatchTotals {
     signal: Signal,
-    form: Form,
-    sums: HashMap<Key, Sum>,
+    form: DataModel,
+    sums: HashMap<UsageKey, GroupTotals>,
 }
 
 /// Returns a batch's totals per group.
-pub(super) fn measure(batch: &Batch) -> HashMap<Key, Sum> {
+pub(super) fn measure(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
     let form = match &batch.payload {
-        Payload::Otlp(_) => Form::Otlp,
-        Payload::Prometheus(_) => Form::Prometheus,
-        Payload::Loki(_) => Form::Loki,
-        Payload::Pyroscope(_) => Form::Pyroscope,
+        Payload::Otlp(_) => DataModel::Otlp,
+        Payload::Prometheus(_) => DataModel::Prometheus,
+        Payload::Loki(_) => DataModel::Loki,
+        Payload::Pyroscope(_) => DataModel::Pyroscope,
     };
     let mut measure = BatchTotals {
         signal: batch.signal(),
@@ -84,7 +84,7 @@ pub(super) fn measure(batch: &Batch) -> HashMap<Key, Sum> {
                 let labels = series.labels();
                 let (items, bytes) = (series.items(), series.bytes().len() as u64);
                 measure.add(
-                    Kind::Metric,
+                    UsageDimension::Metric,
                     labels.get(protos::prometheus::NAME),
                     items,
                     bytes,
@@ -93,10 +93,15 @@ pub(super) fn measure(batch: &Batch) -> HashMap<Key, Sum> {
                     .iter()
                     .fold(0, |id, (name, value)| series_id(id, name, value));
                 measure
-                    .sum(Kind::Metric, labels.get(protos::prometheus::NAME))
+                    .sum(UsageDimension::Metric, labels.get(protos::prometheus::NAME))
                     .values
                     .insert(id);
-                measure.add(Kind::Service("job"), labels.get("job"), items, bytes);
+                measure.add(
+                    UsageDimension::Service("job"),
+                    labels.get("job"),
+                    items,
+                    bytes,
+                );
                 measure.labels(labels.iter(), items);
             }
         }
@@ -110,7 +115,7 @@ pub(super) fn measure(batch: &Batch) -> HashMap<Key, Sum> {
                 let (items, bytes) = (stream.entries.len() as u64, size.sum::<usize>() as u64);
                 let labels = &stream.labels;
                 let (label, service) = labels.service().unwrap_or((SERVICE_NAME, ""));
-                measure.add(Kind::Service(label), service, items, bytes);
+                measure.add(UsageDimension::Service(label), service, items, bytes);
                 measure.labels(labels.iter(), items);
             }
         }
@@ -118,7 +123,7 @@ pub(super) fn measure(batch: &Batch) -> HashMap<Key, Sum> {
             for profile in profiles.profiles() {
                 let service = profile.labels.get("service_name").unwrap_or_default();
                 let bytes = profile.content.bytes().len() as u64;
-                measure.add(Kind::Service("service_name"), service, 1, bytes);
+                measure.add(UsageDimension::Service("service_name"), service, 1, bytes);
             }
         }
     }
@@ -139,8 +144,8 @@ fn with_attribute(id: u64, attribute: Attribute<'_>) -> u64 {
 }
 
 impl BatchTotals {
-    fn sum(&mut self, kind: Kind, name: &str) -> &mut Sum {
-        let key = Key {
+    fn sum(&mut self, kind: UsageDimension, name: &str) -> &mut GroupTotals {
+        let key = UsageKey {
             signal: self.signal,
             form: self.form,
             kind,
@@ -149,27 +154,31 @@ impl BatchTotals {
         self.sums.entry(key).or_default()
     }
 
-    fn add(&mut self, kind: Kind, name: &str, items: u64, bytes: u64) {
-        self.sum(kind, name).add(&Sum::new(items, bytes), 1.0);
+    fn add(&mut self, kind: UsageDimension, name: &str, items: u64, bytes: u64) {
+        self.sum(kind, name)
+            .add(&GroupTotals::new(items, bytes), 1.0);
     }
 
     /// Counts the size and distinct values of labels.
     fn labels<'l>(&mut self, labels: impl Iterator<Item = (&'l str, &'l str)>, items: u64) {
         for (name, value) in labels {
-            self.label(Kind::Label, name, value, items);
+            self.label(UsageDimension::Label, name, value, items);
         }
     }
 
-    fn label(&mut self, kind: Kind, name: &str, value: &str, items: u64) {
+    fn label(&mut self, kind: UsageDimension, name: &str, value: &str, items: u64) {
         let sum = self.sum(kind, name);
-        sum.add(&Sum::new(items, (name.len() + value.len()) as u64), 1.0);
+        sum.add(
+            &GroupTotals::new(items, (name.len() + value.len()) as u64),
+            1.0,
+        );
         sum.values.insert(xxh3_64(value.as_bytes()));
     }
 
     /// Counts the size and distinct values of OTLP attributes.
     fn attributes<'a>(
         &mut self,
-        kind: Kind,
+        kind: UsageDimension,
         attributes: impl Iterator<Item = Attribute<'a>>,
         items: u64,
     ) {
@@ -189,43 +198,59 @@ impl BatchTotals {
                     Signal::Metrics => {
                         let metric = Metric::new(entry);
                         let points = metric.count_points();
-                        self.add(Kind::Metric, metric.name(), points, entry.len() as u64);
+                        self.add(
+                            UsageDimension::Metric,
+                            metric.name(),
+                            points,
+                            entry.len() as u64,
+                        );
                         for point in metric.points() {
-                            self.attributes(Kind::Label, point.attributes(), 1);
+                            self.attributes(UsageDimension::Label, point.attributes(), 1);
                             let id = point.attributes().fold(resource_id, with_attribute);
-                            self.sum(Kind::Metric, metric.name()).values.insert(id);
+                            self.sum(UsageDimension::Metric, metric.name())
+                                .values
+                                .insert(id);
                         }
                         points
                     }
                     Signal::Logs => {
-                        self.attributes(Kind::Label, LogRecord::new(entry).attributes(), 1);
+                        self.attributes(
+                            UsageDimension::Label,
+                            LogRecord::new(entry).attributes(),
+                            1,
+                        );
                         1
                     }
                     _ => {
-                        self.attributes(Kind::Label, Span::new(entry).attributes(), 1);
+                        self.attributes(UsageDimension::Label, Span::new(entry).attributes(), 1);
                         1
                     }
                 };
             }
-            self.attributes(Kind::Resource, resource.attributes(), items);
+            self.attributes(UsageDimension::Resource, resource.attributes(), items);
             let bytes = resource.bytes().len() as u64;
-            self.add(Kind::Service(SERVICE_ATTRIBUTE), &service, items, bytes);
+            self.add(
+                UsageDimension::Service(SERVICE_ATTRIBUTE),
+                &service,
+                items,
+                bytes,
+            );
         }
     }
 
     /// Records the tenant's total, which is the sum over all services.
     fn tenant(&mut self, name: &str) {
-        let mut whole = Sum::default();
+        let mut whole = GroupTotals::default();
         for (key, sum) in &self.sums {
-            if matches!(key.kind, Kind::Service(_)) {
+            if matches!(key.kind, UsageDimension::Service(_)) {
                 whole.add(sum, 1.0);
             }
         }
         // A tenant has no rule that depends on the data model, so all its data shares one key.
-        let key = Key {
+        let key = UsageKey {
             signal: self.signal,
-            form: Form::Otlp,
-            kind: Kind::Tenant,
+            form: DataModel::Otlp,
+            kind: UsageDimension::Tenant,
             name: name.into(),
         };
         self.sums.insert(key, whole);
@@ -240,7 +265,7 @@ mod tests {
     use crate::batch::{Context, Entry, Labels, Loki, Otlp, Stream};
 
     /// Returns a lookup for a group's items, bytes and distinct values in a payload.
-    fn sums(payload: Payload) -> impl Fn(Kind, &str) -> (f64, f64, usize) {
+    fn sums(payload: Payload) -> impl Fn(UsageDimension, &str) -> (f64, f64, usize) {
         let sums = measure(&Batch {
             context: Context::default(),
             payload,
@@ -266,9 +291,12 @@ mod tests {
         let budget = protos::Budget::for_bodies(text.len() as u64);
         let body = protos::json::to_protobuf(signal, text.as_bytes(), &budget).unwrap();
         let sum = sums(Payload::Otlp(Otlp::plain(signal, 3, body.into())));
-        assert_eq!(sum(Kind::Label, "route"), (3.0, 21.0, 2));
-        assert_eq!(sum(Kind::Resource, "pod"), (3.0, 4.0, 1));
-        assert_eq!(sum(Kind::Service(SERVICE_ATTRIBUTE), "shop").0, 3.0);
+        assert_eq!(sum(UsageDimension::Label, "route"), (3.0, 21.0, 2));
+        assert_eq!(sum(UsageDimension::Resource, "pod"), (3.0, 4.0, 1));
+        assert_eq!(
+            sum(UsageDimension::Service(SERVICE_ATTRIBUTE), "shop").0,
+            3.0
+        );
     }
 
     #[test]
@@ -285,7 +313,7 @@ mod tests {
             3,
             body.into(),
         )));
-        assert_eq!(sum(Kind::Metric, "m").2, 2);
+        assert_eq!(sum(UsageDimension::Metric, "m").2, 2);
     }
 
     #[test]
@@ -306,9 +334,12 @@ mod tests {
             stream(&[("pod", "c")], &["1"]),
         ]);
         let sum = sums(Payload::Loki(loki));
-        assert_eq!(sum(Kind::Service("app"), "shop"), (3.0, 9.0, 0));
-        assert_eq!(sum(Kind::Service("service_name"), ""), (1.0, 1.0, 0));
-        assert_eq!(sum(Kind::Label, "pod"), (4.0, 12.0, 3));
-        assert_eq!(sum(Kind::Tenant, ""), (4.0, 10.0, 0));
+        assert_eq!(sum(UsageDimension::Service("app"), "shop"), (3.0, 9.0, 0));
+        assert_eq!(
+            sum(UsageDimension::Service("service_name"), ""),
+            (1.0, 1.0, 0)
+        );
+        assert_eq!(sum(UsageDimension::Label, "pod"), (4.0, 12.0, 3));
+        assert_eq!(sum(UsageDimension::Tenant, ""), (4.0, 10.0, 0));
     }
 }

@@ -16,10 +16,10 @@ use std::{
 
 use tokio::{sync::broadcast::error::RecvError, time::timeout};
 
-pub use breakdown::{Form, Key, Kind};
+pub use breakdown::{DataModel, UsageDimension, UsageKey};
 pub use distinct::DistinctCount;
-pub use rule::{Rule, rule};
-pub use window::{Sum, Totals};
+pub use rule::{SuggestedRule, rule};
+pub use window::{GroupTotals, UsageTotals};
 
 use self::window::UsageWindow;
 use crate::{
@@ -49,12 +49,12 @@ pub struct Usage {
 
 /// The sampled batches of one destination.
 #[derive(Debug, Default)]
-pub struct Sample {
+pub struct UsageSample {
     items: Items,
-    sums: HashMap<Key, Sum>,
+    sums: HashMap<UsageKey, GroupTotals>,
 }
 
-impl Sample {
+impl UsageSample {
     /// Samples the next batches that a destination receives, for at most one round.
     pub async fn of(port: &Port) -> Self {
         let (mut sample, mut tap) = (Self::default(), port.tap());
@@ -74,7 +74,7 @@ impl Sample {
                     let measured = tokio::task::spawn_blocking(move || breakdown::measure(&batch));
                     for (key, sum) in measured.await.unwrap_or_default() {
                         // The tenant entry covers the whole batch.
-                        if key.kind == Kind::Tenant {
+                        if key.kind == UsageDimension::Tenant {
                             bytes += sum.bytes;
                         }
                         self.sums.entry(key).or_default().add(&sum, 1.0);
@@ -90,7 +90,7 @@ impl Sample {
 impl Usage {
     /// Scales a sample to everything that its destination received since the previous sample. Items
     /// of a signal that is missing from the sample carry over to the next round.
-    pub fn reckon(&self, destination: &Arc<str>, taken: Items, sample: &Sample) {
+    pub fn reckon(&self, destination: &Arc<str>, taken: Items, sample: &UsageSample) {
         let mut reckoned = self.reckoned.lock().unwrap_or_else(PoisonError::into_inner);
         let before = reckoned.entry(destination.clone()).or_insert(taken);
         let mut weights = [0.0; Signal::ALL.len()];
@@ -121,7 +121,7 @@ impl Usage {
     }
 
     /// Returns the totals for the last hour.
-    pub fn totals(&self) -> Totals {
+    pub fn totals(&self) -> UsageTotals {
         let mut hour = self.hour.lock().unwrap_or_else(PoisonError::into_inner);
         hour.rotate();
         hour.totals()
@@ -153,7 +153,7 @@ mod tests {
             for _ in 0..1000 {
                 assert!(taken.send(batch.clone()).is_ok());
             }
-            let mut sample = Sample::default();
+            let mut sample = UsageSample::default();
             sample.fill(&mut tap).await;
             assert_eq!(sample.items[Signal::Logs as usize], expected);
         }
@@ -163,21 +163,23 @@ mod tests {
     async fn sample_is_scaled_to_destination_total() {
         let (usage, destination) = (Usage::default(), Arc::from("loki.write.a"));
         let logs = Signal::Logs as usize;
-        let key = |name: &str| Key {
+        let key = |name: &str| UsageKey {
             signal: Signal::Logs,
-            form: Form::Loki,
-            kind: Kind::Service("app"),
+            form: DataModel::Loki,
+            kind: UsageDimension::Service("app"),
             name: name.into(),
         };
         let mut taken = Items::default();
-        usage.reckon(&destination, taken, &Sample::default());
+        usage.reckon(&destination, taken, &UsageSample::default());
         taken[logs] = 900;
-        usage.reckon(&destination, taken, &Sample::default());
+        usage.reckon(&destination, taken, &UsageSample::default());
         taken[logs] = 1000;
-        let mut sample = Sample::default();
+        let mut sample = UsageSample::default();
         sample.items[logs] = 10;
         for (name, items) in [("shop", 9), ("bank", 1)] {
-            sample.sums.insert(key(name), Sum::new(items, items * 100));
+            sample
+                .sums
+                .insert(key(name), GroupTotals::new(items, items * 100));
         }
         usage.reckon(&destination, taken, &sample);
         let totals = usage.totals();

@@ -2,7 +2,7 @@
 
 use syntax::pattern::quote;
 
-use super::{Form, Key, Kind};
+use super::{DataModel, UsageDimension, UsageKey};
 use crate::batch::Signal;
 
 /// The warning included in a rule that drops a label from series.
@@ -22,7 +22,7 @@ const ESSENTIAL_LABELS: [&str; 8] = [
 
 /// A suggested block and the component it belongs in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rule {
+pub struct SuggestedRule {
     /// The component type.
     pub component: &'static str,
     /// The block's source text.
@@ -31,13 +31,13 @@ pub struct Rule {
 
 /// Returns a rule that drops the group. There is none for unnamed groups, whole tenants and
 /// essential labels.
-pub fn rule(key: &Key) -> Option<Rule> {
+pub fn rule(key: &UsageKey) -> Option<SuggestedRule> {
     let name = &*key.name;
-    let is_label = matches!(key.kind, Kind::Label | Kind::Resource);
+    let is_label = matches!(key.kind, UsageDimension::Label | UsageDimension::Resource);
     if name.is_empty() || (is_label && ESSENTIAL_LABELS.contains(&name)) {
         return None;
     }
-    let relabel = |component, label: &str| Rule {
+    let relabel = |component, label: &str| SuggestedRule {
         component,
         text: format!(
             "rule {{\n\taction        = \"drop\"\n\tsource_labels = [{}]\n\tregex         = {}\n}}",
@@ -52,7 +52,7 @@ pub fn rule(key: &Key) -> Option<Rule> {
             Signal::Traces => ("traces", "span"),
             Signal::Profiles => return None,
         };
-        Some(Rule {
+        Some(SuggestedRule {
             component: "otelcol.processor.filter",
             text: format!("{block} {{\n\t{argument} = [{}]\n}}", text(&condition)),
         })
@@ -67,48 +67,54 @@ pub fn rule(key: &Key) -> Option<Rule> {
         };
         let merges = merges.map_or(String::new(), |merges| format!("\t{merges}\n"));
         let text = text(&statement);
-        Some(Rule {
+        Some(SuggestedRule {
             component: "otelcol.processor.transform",
             text: format!("statements {{\n{merges}\t{signal} = [{text}]\n}}"),
         })
     };
     match (key.form, key.kind) {
-        (_, Kind::Tenant) | (Form::Pyroscope, Kind::Label) => None,
-        (Form::Otlp, Kind::Label) => without(match key.signal {
+        (_, UsageDimension::Tenant) | (DataModel::Pyroscope, UsageDimension::Label) => None,
+        (DataModel::Otlp, UsageDimension::Label) => without(match key.signal {
             Signal::Logs => "log",
             Signal::Metrics => "datapoint",
             _ => "span",
         }),
-        (Form::Otlp, Kind::Resource) => without("resource"),
-        (_, Kind::Resource) => None,
-        (Form::Prometheus, Kind::Service(label)) => Some(relabel("prometheus.relabel", label)),
-        (Form::Prometheus, Kind::Metric) => Some(relabel("prometheus.relabel", "__name__")),
-        (Form::Prometheus, Kind::Label) => Some(Rule {
+        (DataModel::Otlp, UsageDimension::Resource) => without("resource"),
+        (_, UsageDimension::Resource) => None,
+        (DataModel::Prometheus, UsageDimension::Service(label)) => {
+            Some(relabel("prometheus.relabel", label))
+        }
+        (DataModel::Prometheus, UsageDimension::Metric) => {
+            Some(relabel("prometheus.relabel", "__name__"))
+        }
+        (DataModel::Prometheus, UsageDimension::Label) => Some(SuggestedRule {
             component: "prometheus.relabel",
             text: format!(
                 "rule {{\n\t{UNIQUENESS_WARNING}\n\taction = \"labeldrop\"\n\tregex  = {}\n}}",
                 text(&quote(name))
             ),
         }),
-        (Form::Pyroscope, Kind::Service(label)) => Some(relabel("pyroscope.relabel", label)),
-        (Form::Loki, Kind::Label) => Some(Rule {
+        (DataModel::Pyroscope, UsageDimension::Service(label)) => {
+            Some(relabel("pyroscope.relabel", label))
+        }
+        (DataModel::Loki, UsageDimension::Label) => Some(SuggestedRule {
             component: "loki.process",
             text: format!("stage.label_drop {{\n\tvalues = [{}]\n}}", text(name)),
         }),
-        (Form::Loki, Kind::Service(label)) => Some(Rule {
+        (DataModel::Loki, UsageDimension::Service(label)) => Some(SuggestedRule {
             component: "loki.process",
             text: format!(
                 "stage.match {{\n\tselector = {}\n\taction   = \"drop\"\n}}",
                 text(&format!("{{{label}={}}}", text(name)))
             ),
         }),
-        (Form::Otlp, Kind::Service(attribute)) => filter(format!(
+        (DataModel::Otlp, UsageDimension::Service(attribute)) => filter(format!(
             "resource.attributes[{}] == {}",
             text(attribute),
             text(name)
         )),
-        (Form::Otlp, Kind::Metric) => filter(format!("name == {}", text(name))),
-        (Form::Loki | Form::Pyroscope, Kind::Metric) => None,
+        (DataModel::Otlp, UsageDimension::Metric) => filter(format!("name == {}", text(name))),
+        (DataModel::Loki | DataModel::Pyroscope, UsageDimension::Metric) => None,
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::DistinctCount;
-use super::Key;
+use super::UsageKey;
 
 /// Length of a bucket.
 const BUCKET: Duration = Duration::from_secs(300);
@@ -19,7 +19,7 @@ const KEYS_MAX: usize = 4000;
 
 /// The totals of one group.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Sum {
+pub struct GroupTotals {
     /// Number of log records, data points, profiles or spans.
     pub items: f64,
     /// Uncompressed size in bytes.
@@ -30,20 +30,20 @@ pub struct Sum {
 
 /// The totals for the last hour.
 #[derive(Clone, Debug, Default)]
-pub struct Totals {
+pub struct UsageTotals {
     /// The time covered, at most one hour.
     pub lasted: Duration,
     /// The totals per group.
-    pub sums: HashMap<Key, Sum>,
+    pub sums: HashMap<UsageKey, GroupTotals>,
 }
 
 /// The buckets of the last hour, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct UsageWindow {
-    parts: VecDeque<(Instant, HashMap<Key, Sum>)>,
+    parts: VecDeque<(Instant, HashMap<UsageKey, GroupTotals>)>,
 }
 
-impl Sum {
+impl GroupTotals {
     /// Creates a total with these counts.
     pub fn new(items: u64, bytes: u64) -> Self {
         Self {
@@ -79,7 +79,7 @@ impl UsageWindow {
         }
     }
 
-    pub(super) fn add(&mut self, key: &Key, sum: &Sum, weight: f64) {
+    pub(super) fn add(&mut self, key: &UsageKey, sum: &GroupTotals, weight: f64) {
         let Some((_, sums)) = self.parts.back_mut() else {
             return;
         };
@@ -93,9 +93,9 @@ impl UsageWindow {
         sums.entry(key.clone()).or_default().add(sum, weight);
     }
 
-    pub(super) fn totals(&self) -> Totals {
+    pub(super) fn totals(&self) -> UsageTotals {
         let lasted = self.parts.front().map(|(begun, _)| begun.elapsed());
-        let mut totals = Totals {
+        let mut totals = UsageTotals {
             lasted: lasted.unwrap_or_default(),
             sums: HashMap::new(),
         };
@@ -109,7 +109,7 @@ impl UsageWindow {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::{Form, Kind},
+        super::{DataModel, UsageDimension},
         *,
     };
     use crate::batch::Signal;
@@ -117,16 +117,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn largest_groups_survive_eviction() {
         let mut hour = UsageWindow::default();
-        let key = |number: usize| Key {
+        let key = |number: usize| UsageKey {
             signal: Signal::Metrics,
-            form: Form::Prometheus,
-            kind: Kind::Metric,
+            form: DataModel::Prometheus,
+            kind: UsageDimension::Metric,
             name: number.to_string().into(),
         };
         hour.rotate();
         for number in 0..3 * KEYS_MAX {
-            hour.add(&key(0), &Sum::new(1, 100), 1.0);
-            hour.add(&key(number), &Sum::new(1, 1), 1.0);
+            hour.add(&key(0), &GroupTotals::new(1, 100), 1.0);
+            hour.add(&key(number), &GroupTotals::new(1, 1), 1.0);
         }
         let sums = hour.totals().sums;
         assert!(sums.len() <= KEYS_MAX, "{}", sums.len());

@@ -6,7 +6,7 @@ use test_support::{Gateway, free_address};
 
 use crate::{
     live::{pipeline, send_log},
-    own::{backend, until},
+    self_telemetry::{backend, until},
 };
 
 #[tokio::test]

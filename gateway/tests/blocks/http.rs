@@ -78,9 +78,9 @@ async fn removing_the_block_disables_authentication() {
     .unwrap();
 }
 
-struct Authority(CertifiedIssuer<'static, KeyPair>);
+struct TestAuthority(CertifiedIssuer<'static, KeyPair>);
 
-impl Authority {
+impl TestAuthority {
     fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -120,7 +120,7 @@ async fn is_answered(gateway: &Gateway, client: &ClientTls) -> bool {
 
 #[tokio::test]
 async fn each_client_auth_type_admits_the_right_clients() {
-    let (ours, others) = (Arc::new(Authority::new()), Authority::new());
+    let (ours, others) = (Arc::new(TestAuthority::new()), TestAuthority::new());
     let (certificate, key) = ours.issue("localhost");
     let ca = ours.pem();
     let with = |kind: &str, ca: &str| {
@@ -155,10 +155,10 @@ async fn each_client_auth_type_admits_the_right_clients() {
 
 #[tokio::test]
 async fn renewed_certificate_is_served_without_reload() {
-    let (first, second) = (Authority::new(), Authority::new());
+    let (first, second) = (TestAuthority::new(), TestAuthority::new());
     let folder = tempfile::tempdir().unwrap();
     let (certificate, key) = (folder.path().join("cert"), folder.path().join("key"));
-    let write = |authority: &Authority| {
+    let write = |authority: &TestAuthority| {
         let (certificate_pem, key_pem) = authority.issue("localhost");
         fs::write(&certificate, certificate_pem).unwrap();
         fs::write(&key, key_pem).unwrap();

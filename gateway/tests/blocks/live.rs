@@ -25,14 +25,14 @@ impl LiveClient {
         );
         stream.write_all(request.as_bytes()).await.unwrap();
         let seen = String::new();
-        let mut onlooker = Self { stream, seen };
-        onlooker.until("\r\n\r\n").await;
+        let mut live_subscriber = Self { stream, seen };
+        live_subscriber.until("\r\n\r\n").await;
         assert!(
-            onlooker.seen.starts_with("HTTP/1.1 200"),
+            live_subscriber.seen.starts_with("HTTP/1.1 200"),
             "{}",
-            onlooker.seen
+            live_subscriber.seen
         );
-        onlooker
+        live_subscriber
     }
 
     /// Reads until `text` appears. Returns true if the response ended first.
@@ -124,12 +124,12 @@ async fn data_is_streamed_only_while_enabled() {
         onlookers.push(LiveClient::of(&gateway, component).await);
     }
     send_log(receiver, "good morning").await;
-    for onlooker in &mut onlookers {
-        assert!(!onlooker.until("|;|").await);
+    for live_subscriber in &mut onlookers {
+        assert!(!live_subscriber.until("|;|").await);
         assert!(
-            onlooker.seen.contains("Body: Str(good morning)"),
+            live_subscriber.seen.contains("Body: Str(good morning)"),
             "{}",
-            onlooker.seen
+            live_subscriber.seen
         );
     }
     // Disabling the block ends open streams.
@@ -138,8 +138,12 @@ async fn data_is_streamed_only_while_enabled() {
         .await
         .unwrap();
     send_log(receiver, "good night").await;
-    for onlooker in &mut onlookers {
-        onlooker.until("\r\n0\r\n").await;
-        assert!(!onlooker.seen.contains("good night"), "{}", onlooker.seen);
+    for live_subscriber in &mut onlookers {
+        live_subscriber.until("\r\n0\r\n").await;
+        assert!(
+            !live_subscriber.seen.contains("good night"),
+            "{}",
+            live_subscriber.seen
+        );
     }
 }

@@ -7,5 +7,5 @@ mod gateway;
 mod http;
 mod live;
 mod metrics;
-mod own;
 mod remote;
+mod self_telemetry;

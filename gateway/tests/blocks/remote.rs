@@ -22,7 +22,7 @@ use crate::{gateway::Gateway, live::send_log};
 
 /// How the server responds to a request for the configuration.
 #[derive(Clone, Copy, Default, PartialEq)]
-enum Mood {
+enum ResponseMode {
     /// A valid response.
     #[default]
     Good,
@@ -38,8 +38,8 @@ enum Mood {
 
 /// The server's configuration and the requests it has received.
 #[derive(Default)]
-struct Said {
-    mood: Mood,
+struct ServerState {
+    mood: ResponseMode,
     content: String,
     hash: String,
     registered: Vec<RegisterCollectorRequest>,
@@ -47,15 +47,15 @@ struct Said {
     left: Vec<String>,
 }
 
-struct Server {
+struct MockServer {
     url: String,
-    said: Arc<Mutex<Said>>,
+    said: Arc<Mutex<ServerState>>,
     task: JoinHandle<()>,
 }
 
-impl Server {
+impl MockServer {
     async fn start(content: &str) -> Self {
-        let said = Arc::new(Mutex::new(Said::default()));
+        let said = Arc::new(Mutex::new(ServerState::default()));
         let router = Router::new()
             .route(
                 "/fleet/collector.v1.CollectorService/{method}",
@@ -66,15 +66,15 @@ impl Server {
         let url = format!("http://{}/fleet/", listener.local_addr().unwrap());
         let task = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
         let server = Self { url, said, task };
-        server.say(content);
+        server.set_content(content);
         server
     }
 
-    fn mood(&self, mood: Mood) {
+    fn mood(&self, mood: ResponseMode) {
         self.said.lock().unwrap().mood = mood;
     }
 
-    fn say(&self, content: &str) {
+    fn set_content(&self, content: &str) {
         let mut said = self.said.lock().unwrap();
         said.content = content.to_owned();
         said.hash = format!("hash of {content}");
@@ -102,7 +102,7 @@ impl Server {
 }
 
 async fn answer(
-    State(said): State<Arc<Mutex<Said>>>,
+    State(said): State<Arc<Mutex<ServerState>>>,
     Path(method): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -120,11 +120,11 @@ async fn answer(
     let mood = said.lock().unwrap().mood;
     let proto = [(header::CONTENT_TYPE, "application/proto")];
     match mood {
-        Mood::Good => {}
-        Mood::Silent => std::future::pending().await,
-        Mood::Endless => return (proto, vec![0; 17 << 20]).into_response(),
-        Mood::Garbled => return (proto, vec![0xff; 100]).into_response(),
-        Mood::Page => return "<html>".into_response(),
+        ResponseMode::Good => {}
+        ResponseMode::Silent => std::future::pending().await,
+        ResponseMode::Endless => return (proto, vec![0; 17 << 20]).into_response(),
+        ResponseMode::Garbled => return (proto, vec![0xff; 100]).into_response(),
+        ResponseMode::Page => return "<html>".into_response(),
     }
     let mut said = said.lock().unwrap();
     let answer = match method.as_str() {
@@ -214,7 +214,7 @@ const BLOCK: &str = "/api/v0/web/components/remotecfg";
 async fn remote_configuration_runs_alongside_local_one() {
     let receiver = free_address();
     let good = remote(receiver);
-    let server = Server::start(&good).await;
+    let server = MockServer::start(&good).await;
     let gateway = Gateway::start(&block(&server.url, "first", "secret")).await;
     server.told(Status::Applied).await;
     send_log(receiver, "hello").await;
@@ -266,7 +266,7 @@ async fn remote_configuration_runs_alongside_local_one() {
     }
 
     // An invalid configuration is reported, and the previous one keeps running.
-    server.say("otelcol.exporter.debug \"d\" { }\nlogging { }\nnonsense \"x\" { }");
+    server.set_content("otelcol.exporter.debug \"d\" { }\nlogging { }\nnonsense \"x\" { }");
     gateway
         .load(&block(&server.url, "second", "secret"))
         .await
@@ -307,7 +307,7 @@ async fn remote_configuration_runs_alongside_local_one() {
 
 #[tokio::test]
 async fn unregisters_on_block_removal_and_shutdown() {
-    let server = Server::start("otelcol.exporter.debug \"d\" { }").await;
+    let server = MockServer::start("otelcol.exporter.debug \"d\" { }").await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
     server.told(Status::Applied).await;
@@ -326,7 +326,7 @@ async fn unregisters_on_block_removal_and_shutdown() {
         }
     };
     left(1).await;
-    server.say("otelcol.exporter.debug \"e\" { }");
+    server.set_content("otelcol.exporter.debug \"e\" { }");
     gateway.load(&text).await.unwrap();
     server.told(Status::Applied).await;
     gateway.app.drain().await;
@@ -337,7 +337,7 @@ async fn unregisters_on_block_removal_and_shutdown() {
 #[tokio::test]
 async fn cached_configuration_runs_while_server_is_down() {
     let receiver = free_address();
-    let server = Server::start(&remote(receiver)).await;
+    let server = MockServer::start(&remote(receiver)).await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
     server.told(Status::Applied).await;
@@ -355,14 +355,14 @@ async fn cached_configuration_runs_while_server_is_down() {
 #[tokio::test]
 async fn hanging_or_invalid_server_keeps_configuration_running() {
     let receiver = free_address();
-    let server = Server::start(&remote(receiver)).await;
+    let server = MockServer::start(&remote(receiver)).await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
     server.told(Status::Applied).await;
     for (mood, words) in [
-        (Mood::Endless, "larger than"),
-        (Mood::Garbled, "failed to decode the response"),
-        (Mood::Page, "not an alloy-remote-config API server"),
+        (ResponseMode::Endless, "larger than"),
+        (ResponseMode::Garbled, "failed to decode the response"),
+        (ResponseMode::Page, "not an alloy-remote-config API server"),
     ] {
         server.mood(mood);
         let other = block(&server.url, words, "secret");
@@ -372,7 +372,7 @@ async fn hanging_or_invalid_server_keeps_configuration_running() {
         send_log(receiver, "still there").await;
     }
     // The cached configuration starts without waiting for an unresponsive server.
-    server.mood(Mood::Silent);
+    server.mood(ResponseMode::Silent);
     let gateway = gateway.restart(&text).await;
     shows(&gateway, COMPONENTS, "otelcol.receiver.otlp.r").await;
     assert_eq!(gateway.get("/-/ready", &[]).await.0, 200);
@@ -385,7 +385,7 @@ async fn hanging_or_invalid_server_keeps_configuration_running() {
 
 #[tokio::test]
 async fn corrupt_cache_does_not_prevent_startup() {
-    let server = Server::start("otelcol.exporter.debug \"d\" { }").await;
+    let server = MockServer::start("otelcol.exporter.debug \"d\" { }").await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
     server.told(Status::Applied).await;
@@ -405,13 +405,13 @@ async fn corrupt_cache_does_not_prevent_startup() {
 
 #[tokio::test]
 async fn polling_detects_changed_and_unchanged_configuration() {
-    let server = Server::start("otelcol.exporter.debug \"d\" { }").await;
+    let server = MockServer::start("otelcol.exporter.debug \"d\" { }").await;
     let text = block(&server.url, "first", "secret")
         .replace("remotecfg {", "remotecfg {\npoll_frequency = \"10s\"");
     let gateway = Gateway::start(&text).await;
     server.told(Status::Applied).await;
     shows(&gateway, "/metrics", "remotecfg_last_load_not_modified 1\n").await;
-    server.say("otelcol.exporter.debug \"d\" {");
+    server.set_content("otelcol.exporter.debug \"d\" {");
     let reason = server.told(Status::Failed).await;
     assert!(reason.contains("remotecfg:1"), "{reason}");
     let (_, metrics) = gateway.get("/metrics", &[]).await;
@@ -419,7 +419,7 @@ async fn polling_detects_changed_and_unchanged_configuration() {
         metrics.contains("remotecfg_last_load_successful 0\n"),
         "{metrics}"
     );
-    server.say("otelcol.exporter.debug \"d\" { }");
+    server.set_content("otelcol.exporter.debug \"d\" { }");
     server.told(Status::Applied).await;
     shows(&gateway, "/metrics", "remotecfg_last_load_successful 1\n").await;
     // A missing module is retried even if the remote configuration is unchanged.
@@ -428,7 +428,7 @@ async fn polling_detects_changed_and_unchanged_configuration() {
         "import.file \"m\" {{ filename = \"{}\" }}",
         module.display()
     );
-    server.say(&import);
+    server.set_content(&import);
     let reason = server.told(Status::Failed).await;
     assert!(reason.contains("import.file.m"), "{reason}");
     std::fs::write(module, "").unwrap();

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use test_support::{TIMEOUT, kubernetes::Api, loki::Loki, until};
+use test_support::{TIMEOUT, kubernetes::MockApiServer, loki::Loki, until};
 
-use crate::nodes::{Cluster, Node, until_active};
+use crate::nodes::{TestCluster, TestNode, until_active};
 
 const PODS: usize = 20;
 const READ: &str = "corten_ledger_items_total{component=\"loki.source.kubernetes.in\"";
@@ -14,7 +14,7 @@ fn path(pod: usize) -> String {
     format!("/api/v1/namespaces/shop/pods/web-{pod}")
 }
 
-fn configuration(api: &Api, loki: &str) -> String {
+fn configuration(api: &MockApiServer, loki: &str) -> String {
     let target = |pod| {
         format!(
             "{{__pod_namespace__ = \"shop\", __pod_name__ = \"web-{pod}\", __pod_uid__ = \"uid-web-{pod}\", \
@@ -44,7 +44,7 @@ fn configuration(api: &Api, loki: &str) -> String {
 }
 
 /// The number of lines that a node has accepted.
-async fn taken(node: &Node) -> f64 {
+async fn taken(node: &TestNode) -> f64 {
     let page = node.get("/metrics").await;
     let rows = page
         .lines()
@@ -55,13 +55,13 @@ async fn taken(node: &Node) -> f64 {
 
 /// Writes one line per container and round. The text identifies the line, so duplicates can be
 /// counted.
-struct Writers<'a> {
-    api: &'a Api,
+struct LogWriters<'a> {
+    api: &'a MockApiServer,
     loki: &'a Loki,
     rounds: usize,
 }
 
-impl Writers<'_> {
+impl LogWriters<'_> {
     /// Writes a round and waits until all lines have arrived.
     async fn write(&mut self) {
         for pod in 0..PODS {
@@ -87,15 +87,15 @@ impl Writers<'_> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn container_logs_are_sharded_and_resume_after_handoff() {
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     (0..PODS).for_each(|pod| api.begin(&path(pod)));
     let (loki, address) = Loki::start().await;
-    let mut writers = Writers {
+    let mut writers = LogWriters {
         api: &api,
         loki: &loki,
         rounds: 0,
     };
-    let cluster = Cluster::new(2, &configuration(&api, &address));
+    let cluster = TestCluster::new(2, &configuration(&api, &address));
     let mut nodes = cluster.start(&[]).await;
     // Until the nodes have found each other, each reads every container.
     until_active(&nodes).await;

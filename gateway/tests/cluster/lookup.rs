@@ -10,7 +10,7 @@ use test_support::until;
 use tokio::{task::JoinSet, time::sleep};
 
 use crate::{
-    nodes::{Cluster, Node},
+    nodes::{TestCluster, TestNode},
     traces::{self, PAUSE},
 };
 
@@ -21,7 +21,7 @@ fn id(trace: u64) -> String {
 }
 
 /// The owner of a trace according to `node`, or an empty string if it knows none.
-async fn owner(node: &Node, trace: u64) -> String {
+async fn owner(node: &TestNode, trace: u64) -> String {
     let page = node.get(&format!("/clustering?q={}", id(trace))).await;
     let owned = page.split_once("</b> owns this trace");
     owned.map_or_else(String::new, |(before, _)| {
@@ -47,7 +47,7 @@ async fn any_node_reports_a_traces_owner_and_outcome() {
     let mut tasks = JoinSet::new();
     let _arrived = traces::backend(*out, &mut tasks).await;
     let configuration = traces::CONFIGURATION.replacen("\tgrpc {", "\ttenant { }\n\n\tgrpc {", 1);
-    let cluster = Cluster::new(3, &configuration);
+    let cluster = TestCluster::new(3, &configuration);
     let launch = |index: usize| {
         let environment = [("GRPC", grpc[index]), ("BACKEND", *out)]
             .map(|(name, address)| (name.to_owned(), address.to_string().into()));
@@ -57,7 +57,7 @@ async fn any_node_reports_a_traces_owner_and_outcome() {
     for node in &mut nodes {
         node.ready().await;
     }
-    let agree = async |nodes: &[Node], trace: u64| {
+    let agree = async |nodes: &[TestNode], trace: u64| {
         let first = owner(&nodes[0], trace).await;
         for node in nodes {
             if owner(node, trace).await != first {

@@ -20,18 +20,18 @@ const DATAGRAM_BYTES_MAX: usize = 64 << 10;
 const PASSED_BYTES_MAX: usize = 1200;
 
 /// One proxy per node.
-pub(crate) struct Net {
+pub(crate) struct ProxyNetwork {
     /// The nodes' listen addresses.
     nodes: Vec<SocketAddr>,
     /// The proxies' addresses, which the nodes advertise.
     pub(crate) proxies: Vec<SocketAddr>,
-    links: Links,
+    links: LinkTable,
     _tasks: JoinSet<()>,
 }
 
-impl Net {
+impl ProxyNetwork {
     pub(crate) async fn between(nodes: Vec<SocketAddr>) -> Self {
-        let links = Links::default();
+        let links = LinkTable::default();
         let (mut proxies, mut tasks) = (Vec::new(), JoinSet::new());
         for node in &nodes {
             let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -79,13 +79,13 @@ impl Net {
 
 /// The blocked directions and the traffic counters.
 #[derive(Clone, Default)]
-struct Links {
+struct LinkTable {
     cut: Arc<Mutex<HashSet<(SocketAddr, SocketAddr)>>>,
     dropped: Arc<AtomicU64>,
     delivered: Arc<AtomicU64>,
 }
 
-impl Links {
+impl LinkTable {
     async fn pass(&self, through: &UdpSocket, datagram: &[u8], from: SocketAddr, to: SocketAddr) {
         let is_cut = self.cut.lock().unwrap().contains(&(from, to));
         if datagram.len() > PASSED_BYTES_MAX {
@@ -101,7 +101,7 @@ impl Links {
 
 /// Proxies a node's traffic. A node responds to the source address, so each sender gets its own
 /// socket, which forwards in both directions.
-async fn proxy(socket: UdpSocket, node: SocketAddr, links: Links) {
+async fn proxy(socket: UdpSocket, node: SocketAddr, links: LinkTable) {
     let mut lines: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
     let mut tasks = JoinSet::new();
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
@@ -123,7 +123,7 @@ async fn proxy(socket: UdpSocket, node: SocketAddr, links: Links) {
     }
 }
 
-async fn both_ways(line: Arc<UdpSocket>, one: SocketAddr, other: SocketAddr, links: Links) {
+async fn both_ways(line: Arc<UdpSocket>, one: SocketAddr, other: SocketAddr, links: LinkTable) {
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         if let Ok((length, from)) = line.recv_from(&mut buffer).await {

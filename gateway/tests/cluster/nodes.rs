@@ -9,10 +9,10 @@ use loadtest::{
 use serde_json::Value;
 use test_support::{TIMEOUT, corten, program, until};
 
-use crate::net::Net;
+use crate::net::ProxyNetwork;
 
 /// The addresses, key and configuration of a test cluster.
-pub(crate) struct Cluster {
+pub(crate) struct TestCluster {
     directory: tempfile::TempDir,
     addresses: Vec<SocketAddr>,
     /// The peer listen addresses.
@@ -22,13 +22,13 @@ pub(crate) struct Cluster {
 }
 
 /// A running node.
-pub(crate) struct Node {
+pub(crate) struct TestNode {
     pub(crate) process: Process,
     pub(crate) admin: SocketAddr,
     pub(crate) log: std::path::PathBuf,
 }
 
-impl Cluster {
+impl TestCluster {
     /// Reserves addresses for `count` nodes with this configuration.
     pub(crate) fn new(count: usize, configuration: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
@@ -47,25 +47,25 @@ impl Cluster {
     }
 
     /// Routes gossip through proxies that can partition the network.
-    pub(crate) async fn with_net(&mut self) -> Net {
-        let net = Net::between(self.addresses.clone()).await;
+    pub(crate) async fn with_net(&mut self) -> ProxyNetwork {
+        let net = ProxyNetwork::between(self.addresses.clone()).await;
         self.proxies = Some(net.proxies.clone());
         net
     }
 
     /// Starts the node with this index and name, with additional flags.
-    pub(crate) fn launch(&self, index: usize, name: &str, flags: &[&str]) -> Node {
+    pub(crate) fn launch(&self, index: usize, name: &str, flags: &[&str]) -> TestNode {
         self.launch_with(index, name, flags, Vec::new())
     }
 
-    /// Like [`Cluster::launch`], with environment variables.
+    /// Like [`TestCluster::launch`], with environment variables.
     pub(crate) fn launch_with(
         &self,
         index: usize,
         name: &str,
         flags: &[&str],
         mut environment: Vec<(String, OsString)>,
-    ) -> Node {
+    ) -> TestNode {
         let directory = self.directory.path();
         let admin = self.addresses[index];
         let proxies = self.proxies.as_ref().unwrap_or(&self.addresses);
@@ -93,7 +93,7 @@ impl Cluster {
             environment,
             log: log.clone(),
         });
-        Node {
+        TestNode {
             process: process.unwrap(),
             admin,
             log,
@@ -101,9 +101,9 @@ impl Cluster {
     }
 
     /// Starts all nodes and waits until they are ready.
-    pub(crate) async fn start(&self, flags: &[&str]) -> Vec<Node> {
+    pub(crate) async fn start(&self, flags: &[&str]) -> Vec<TestNode> {
         let launch = |index| self.launch(index, &format!("node-{index}"), flags);
-        let mut nodes: Vec<Node> = (0..self.addresses.len()).map(launch).collect();
+        let mut nodes: Vec<TestNode> = (0..self.addresses.len()).map(launch).collect();
         for node in &mut nodes {
             node.ready().await;
         }
@@ -111,7 +111,7 @@ impl Cluster {
     }
 }
 
-impl Node {
+impl TestNode {
     pub(crate) async fn ready(&mut self) {
         let ready = Ready::Http {
             address: self.admin.to_string(),
@@ -151,7 +151,7 @@ fn read(path: &Path) -> String {
 }
 
 /// Waits until the ring of every node has all of these nodes.
-pub(crate) async fn until_active(nodes: &[Node]) {
+pub(crate) async fn until_active(nodes: &[TestNode]) {
     for node in nodes {
         until("all nodes are on the ring", async || {
             node.metric("corten_cluster_ring_members").await == nodes.len() as f64

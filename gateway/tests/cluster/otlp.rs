@@ -13,7 +13,7 @@ use loadtest::{
 use test_support::until;
 use tokio::{sync::watch, task::JoinSet};
 
-use crate::nodes::{Cluster, Node, until_active};
+use crate::nodes::{TestCluster, TestNode, until_active};
 
 const CONFIGURATION: &str = r#"
 otelcol.receiver.otlp "in" {
@@ -61,7 +61,7 @@ async fn after_progress(gauges: &[Arc<Gauge>]) {
     }
 }
 
-async fn forwarded(nodes: &[Node]) -> Vec<f64> {
+async fn forwarded(nodes: &[TestNode]) -> Vec<f64> {
     let mut forwarded = Vec::new();
     for node in nodes {
         forwarded.push(node.metric("corten_cluster_forwarded_items_total").await);
@@ -82,7 +82,7 @@ async fn otlp_is_routed_to_owners_and_survives_a_kill() {
     })
     .await
     .unwrap();
-    let cluster = Cluster::new(NODES, CONFIGURATION);
+    let cluster = TestCluster::new(NODES, CONFIGURATION);
     let environment = |index: usize| {
         [("GRPC", grpc[index]), ("BACKEND", *backend)]
             .map(|(name, address)| (name.to_owned(), address.to_string().into()))
@@ -91,7 +91,7 @@ async fn otlp_is_routed_to_owners_and_survives_a_kill() {
         let name = format!("node-{index}");
         cluster.launch_with(index, &name, &[], environment(index).into())
     };
-    let mut nodes: Vec<Node> = (0..NODES).map(launch).collect();
+    let mut nodes: Vec<TestNode> = (0..NODES).map(launch).collect();
     for node in &mut nodes {
         node.ready().await;
     }

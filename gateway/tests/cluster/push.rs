@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use test_support::until;
 use tokio::net::TcpListener;
 
-use crate::nodes::{Cluster, Node, until_active};
+use crate::nodes::{TestCluster, TestNode, until_active};
 
 const CONFIGURATION: &str = r#"
 prometheus.receive_http "in" {
@@ -76,10 +76,10 @@ const ROUNDS: usize = 9;
 
 /// A backend that, like Prometheus, stores only what is newer than the last item of its series.
 #[derive(Clone, Default)]
-struct OrderedBackend(Arc<Mutex<Stored>>);
+struct OrderedBackend(Arc<Mutex<StoredSamples>>);
 
 #[derive(Default)]
-struct Stored {
+struct StoredSamples {
     is_up: bool,
     timestamps: BTreeMap<String, Vec<i64>>,
 }
@@ -176,7 +176,7 @@ async fn series_and_streams_stay_in_order_behind_a_load_balancer() {
     let (backend, address) = OrderedBackend::start().await;
     let ports = ports::free(2 * NODES).unwrap();
     let ports: Vec<&[SocketAddr]> = ports.chunks(2).collect();
-    let cluster = Cluster::new(NODES, CONFIGURATION);
+    let cluster = TestCluster::new(NODES, CONFIGURATION);
     let launch = |index: usize| {
         let environment = [
             ("METRICS_PORT", ports[index][0].port().to_string()),
@@ -186,7 +186,7 @@ async fn series_and_streams_stay_in_order_behind_a_load_balancer() {
         let environment = environment.map(|(name, value)| (name.to_owned(), value.into()));
         cluster.launch_with(index, &format!("node-{index}"), &[], environment.into())
     };
-    let mut nodes: Vec<Node> = (0..NODES).map(launch).collect();
+    let mut nodes: Vec<TestNode> = (0..NODES).map(launch).collect();
     for node in &mut nodes {
         node.ready().await;
     }

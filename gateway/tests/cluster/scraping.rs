@@ -4,17 +4,17 @@ use ring::{Ring, RingKey};
 use test_support::{TIMEOUT, until};
 
 use crate::{
-    nodes::{Cluster, Node, until_active},
-    targets::Targets,
+    nodes::{TestCluster, TestNode, until_active},
+    targets::MockTargets,
 };
 
 const TARGETS: usize = 40;
 
-fn configuration(targets: &Targets) -> String {
+fn configuration(targets: &MockTargets) -> String {
     scraped_every("1s", targets)
 }
 
-fn scraped_every(interval: &str, targets: &Targets) -> String {
+fn scraped_every(interval: &str, targets: &MockTargets) -> String {
     let list = targets.list();
     format!(
         "prometheus.scrape \"shared\" {{\n\ttargets = [\n{list}\t]\n\tforward_to = \
@@ -24,7 +24,7 @@ fn scraped_every(interval: &str, targets: &Targets) -> String {
     )
 }
 
-async fn shares(nodes: &[Node]) -> Vec<f64> {
+async fn shares(nodes: &[TestNode]) -> Vec<f64> {
     let mut shares = Vec::new();
     for node in nodes {
         shares.push(node.targets().await);
@@ -33,7 +33,7 @@ async fn shares(nodes: &[Node]) -> Vec<f64> {
 }
 
 /// Waits until the nodes' target counts are all positive and add up to the total.
-async fn until_sharded(nodes: &[Node]) {
+async fn until_sharded(nodes: &[TestNode]) {
     until("the targets are sharded", async || {
         let shares = shares(nodes).await;
         shares.iter().sum::<f64>() == TARGETS as f64 && shares.iter().all(|share| *share > 0.0)
@@ -42,7 +42,7 @@ async fn until_sharded(nodes: &[Node]) {
 }
 
 /// Waits until each target's latest scrapes all came from one node. Two owners would alternate.
-async fn each_has_one_scraper(targets: &Targets) {
+async fn each_has_one_scraper(targets: &MockTargets) {
     const SCRAPES: usize = 4;
     targets.reset_scrapers();
     until("each target is scraped by exactly one node", async || {
@@ -55,7 +55,7 @@ async fn each_has_one_scraper(targets: &Targets) {
 }
 
 /// Waits until each target has been scraped `count` more times.
-async fn after_scrapes(targets: &Targets, count: usize) {
+async fn after_scrapes(targets: &MockTargets, count: usize) {
     targets.reset_scrapers();
     until("each target is scraped again", async || {
         targets.scrapers().iter().all(|nodes| nodes.len() >= count)
@@ -65,8 +65,8 @@ async fn after_scrapes(targets: &Targets, count: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn targets_are_sharded_and_handed_off() {
-    let targets = Targets::start(TARGETS).await;
-    let cluster = Cluster::new(3, &configuration(&targets));
+    let targets = MockTargets::start(TARGETS).await;
+    let cluster = TestCluster::new(3, &configuration(&targets));
     let mut nodes = cluster.start(&[]).await;
     until_sharded(&nodes).await;
     each_has_one_scraper(&targets).await;
@@ -130,9 +130,9 @@ async fn targets_are_sharded_and_handed_off() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn series_that_ends_during_a_handoff_is_marked_stale_once() {
-    let targets = Targets::start(TARGETS).await;
+    let targets = MockTargets::start(TARGETS).await;
     // Long enough that most series disappear before their old owner scrapes again.
-    let cluster = Cluster::new(2, &scraped_every("5s", &targets));
+    let cluster = TestCluster::new(2, &scraped_every("5s", &targets));
     let mut nodes = cluster.start(&[]).await;
     until_sharded(&nodes).await;
     until("each target has been scraped", async || {
@@ -151,15 +151,15 @@ async fn series_that_ends_during_a_handoff_is_marked_stale_once() {
     .await;
     // A second marker would be written by the next scrape.
     after_scrapes(&targets, 2).await;
-    let output: Vec<String> = nodes.iter().map(Node::output).collect();
+    let output: Vec<String> = nodes.iter().map(TestNode::output).collect();
     let ends = lines_of(&nodes, "passing", " NaN ");
     assert_eq!(ends, [1; TARGETS], "{}", output.join("\n---\n"));
     assert_eq!(lines_of(&nodes, "answered_total", " NaN "), [0; TARGETS]);
 }
 
 /// For each target, the number of output lines of the series `name` that contain `words`.
-fn lines_of(nodes: &[Node], name: &str, words: &str) -> Vec<usize> {
-    let output: String = nodes.iter().map(Node::output).collect();
+fn lines_of(nodes: &[TestNode], name: &str, words: &str) -> Vec<usize> {
+    let output: String = nodes.iter().map(TestNode::output).collect();
     let lines: Vec<&str> = output
         .lines()
         .filter(|line| line.starts_with(name) && line.contains(words))
@@ -173,8 +173,8 @@ fn lines_of(nodes: &[Node], name: &str, words: &str) -> Vec<usize> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn small_cluster_waits_and_duplicate_name_is_refused() {
-    let targets = Targets::start(TARGETS).await;
-    let cluster = Cluster::new(3, &configuration(&targets));
+    let targets = MockTargets::start(TARGETS).await;
+    let cluster = TestCluster::new(3, &configuration(&targets));
     let flags = ["--cluster.wait-for-size=2"];
     let mut nodes = vec![cluster.launch(0, "a", &flags)];
     nodes[0].ready().await;
@@ -207,7 +207,7 @@ async fn small_cluster_waits_and_duplicate_name_is_refused() {
 }
 
 /// Waits until these nodes together own all targets.
-async fn alone_with_all(nodes: &[&Node]) {
+async fn alone_with_all(nodes: &[&TestNode]) {
     until("one partition owns all targets", async || {
         let mut sum = 0.0;
         for node in nodes {
@@ -219,7 +219,7 @@ async fn alone_with_all(nodes: &[&Node]) {
 }
 
 /// Waits until all nodes agree after a partition.
-async fn healed(nodes: &[Node]) {
+async fn healed(nodes: &[TestNode]) {
     until("no member is missing", async || {
         let mut is_whole = true;
         for node in nodes {
@@ -235,8 +235,8 @@ async fn healed(nodes: &[Node]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partitions_keep_scraping_and_converge() {
-    let targets = Targets::start(TARGETS).await;
-    let mut cluster = Cluster::new(3, &configuration(&targets));
+    let targets = MockTargets::start(TARGETS).await;
+    let mut cluster = TestCluster::new(3, &configuration(&targets));
     let net = cluster.with_net().await;
     let nodes = cluster.start(&[]).await;
     until_sharded(&nodes).await;
@@ -275,7 +275,7 @@ async fn partitions_keep_scraping_and_converge() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn profile_targets_are_scraped_by_one_node() {
-    let targets = Targets::start(TARGETS).await;
+    let targets = MockTargets::start(TARGETS).await;
     let list = targets
         .list()
         .replace("__metrics_path__", "__profile_path__");
@@ -288,7 +288,7 @@ async fn profile_targets_are_scraped_by_one_node() {
          profiling_config {{\n{others}\t}}\n\n\tclustering {{\n\t\t\
          enabled = true\n\t}}\n}}\n"
     );
-    let cluster = Cluster::new(3, &configuration);
+    let cluster = TestCluster::new(3, &configuration);
     let nodes = cluster.start(&[]).await;
     until("the targets are sharded", async || {
         let mut shares = Vec::new();
@@ -305,8 +305,8 @@ async fn profile_targets_are_scraped_by_one_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn heavy_targets_move_to_less_loaded_nodes() {
     const HEAVY: usize = 6;
-    let targets = Targets::start(TARGETS).await;
-    let cluster = Cluster::new(3, &configuration(&targets));
+    let targets = MockTargets::start(TARGETS).await;
+    let cluster = TestCluster::new(3, &configuration(&targets));
     let ring = Ring::new((0..3).map(|number| format!("node-{number}")));
     let owner = |number: &usize| {
         let url = format!("http://{}/{number}", targets.address);

@@ -13,24 +13,24 @@ use axum::{
 };
 
 /// Several targets on one port, each with its own path.
-pub(crate) struct Targets {
+pub(crate) struct MockTargets {
     pub(crate) address: SocketAddr,
     targets: Shared,
 }
 
-type Shared = Arc<Mutex<Vec<Target>>>;
+type Shared = Arc<Mutex<Vec<MockTarget>>>;
 
 #[derive(Clone, Default)]
-struct Target {
+struct MockTarget {
     /// The bearer token of each scrape, which identifies the node.
     scrapers: Vec<String>,
     extra_series: u64,
     has_removed_passing: bool,
 }
 
-impl Targets {
+impl MockTargets {
     pub(crate) async fn start(count: usize) -> Self {
-        let targets = Arc::new(Mutex::new(vec![Target::default(); count]));
+        let targets = Arc::new(Mutex::new(vec![MockTarget::default(); count]));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let router = Router::new()

@@ -22,7 +22,7 @@ use test_support::{TIMEOUT, until};
 use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::nodes::{Cluster, Node, until_active};
+use crate::nodes::{TestCluster, TestNode, until_active};
 
 pub(crate) const CONFIGURATION: &str = r#"
 otelcol.receiver.otlp "in" {
@@ -186,13 +186,13 @@ async fn sampled_traces_stay_complete_through_membership_changes() {
     let (out, grpc) = free.split_first().unwrap();
     let mut tasks = JoinSet::new();
     let arrived = backend(*out, &mut tasks).await;
-    let cluster = Cluster::new(NODES_MAX, CONFIGURATION);
+    let cluster = TestCluster::new(NODES_MAX, CONFIGURATION);
     let launch = |index: usize| {
         let environment = [("GRPC", grpc[index]), ("BACKEND", *out)]
             .map(|(name, address)| (name.to_owned(), address.to_string().into()));
         cluster.launch_with(index, &format!("node-{index}"), &[], environment.into())
     };
-    let mut nodes: Vec<Node> = (0..NODES).map(launch).collect();
+    let mut nodes: Vec<TestNode> = (0..NODES).map(launch).collect();
     for node in &mut nodes {
         node.ready().await;
     }

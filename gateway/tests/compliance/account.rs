@@ -26,21 +26,21 @@ use protos::{
 use serde_json::{Value, json};
 
 use crate::{
-    example::Example,
-    node::{Node, each, require},
+    example::ReferenceExample,
+    node::{TestNode, each, require},
     sandbox,
 };
 
 /// A mock for all of the component's outputs.
 #[derive(Default)]
-struct Sink {
+struct MockSink {
     items: AtomicU64,
     refuses: AtomicBool,
     /// The payload family of the last batch.
     family: Mutex<Option<Discriminant<Payload>>>,
 }
 
-impl Consumer for Sink {
+impl Consumer for MockSink {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             if self.refuses.load(Relaxed) {
@@ -67,7 +67,7 @@ fn ledger_accounts_for_all_items_not_forwarded() {
                 return Ok(());
             }
             node.load(example).await?;
-            let sink = Arc::new(Sink::default());
+            let sink = Arc::new(MockSink::default());
             for other in node.engine.view().await {
                 if *other.id != example.id {
                     node.engine.stand_in(&other.id, sink.clone()).await;
@@ -105,9 +105,9 @@ fn ledger_accounts_for_all_items_not_forwarded() {
 
 /// Submits a batch as a source would, and returns whether it was accepted.
 async fn submit(
-    node: &Node,
-    example: &Example,
-    sink: &Sink,
+    node: &TestNode,
+    example: &ReferenceExample,
+    sink: &MockSink,
     payload: Payload,
 ) -> Result<bool, String> {
     // Dropped, queued and delivered items all count as accepted.

@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 
 use crate::{
     SECRET,
-    example::Example,
+    example::ReferenceExample,
     generated::{DEPTH_MAX, body, is_secret, ways},
     node::sockets,
     sandbox,
@@ -72,7 +72,7 @@ fn build_has_no_side_effects() {
             (tasks, sockets(), entries("."), entries("/proc/self/task"))
         };
         let mut faults = Vec::new();
-        for example in Example::all(folder) {
+        for example in ReferenceExample::all(folder) {
             let before = effects();
             example.check().unwrap();
             let (name, after) = (example.definition.name, effects());

@@ -16,7 +16,7 @@ use crate::generated::{body, value, ways};
 const FILES: &str = "/etc/corten";
 
 #[derive(Clone)]
-pub(crate) struct Example {
+pub(crate) struct ReferenceExample {
     pub(crate) definition: &'static Definition,
     /// A complete configuration.
     pub(crate) text: String,
@@ -24,7 +24,7 @@ pub(crate) struct Example {
     pub(crate) id: String,
 }
 
-impl Example {
+impl ReferenceExample {
     pub(crate) fn of(definition: &'static Definition) -> Result<Self, String> {
         let page = reference::component(definition);
         let (head, _) = page.split_once("\n## Usage\n").unwrap();
@@ -131,7 +131,7 @@ fn set(source: &mut String, block: (&Body, u32), schema: &Schema, way: &[String]
 fn each_component_has_a_complete_example_in_canonical_form() {
     let mut faults = Vec::new();
     for definition in TABLE.iter() {
-        let checked = Example::of(definition).and_then(|example| {
+        let checked = ReferenceExample::of(definition).and_then(|example| {
             example.check()?;
             let canonical = syntax::print(&syntax::parse(&example.files()[0]).0);
             if canonical == example.text {

@@ -12,18 +12,18 @@ use corten::{
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use crate::example::Example;
+use crate::example::ReferenceExample;
 
 /// A generous limit for stopping while remote services do not respond.
 const STOP_MAX: Duration = Duration::from_secs(20);
 
-pub(crate) struct Node {
+pub(crate) struct TestNode {
     pub(crate) engine: Engine,
     pub(crate) services: Services,
     _folder: TempDir,
 }
 
-impl Node {
+impl TestNode {
     pub(crate) fn new() -> Self {
         // Use tmpfs, because fsyncs for thousands of WALs would dominate the run time.
         let folder = tempfile::tempdir_in("/run").unwrap();
@@ -39,7 +39,7 @@ impl Node {
     }
 
     /// Runs an example, and waits until its components have started or failed to.
-    pub(crate) async fn load(&self, example: &Example) -> Result<Reloaded, String> {
+    pub(crate) async fn load(&self, example: &ReferenceExample) -> Result<Reloaded, String> {
         let loaded = self.engine.load(&example.files()).await;
         let loaded = loaded.map_err(|found| {
             // Omit the source lines, which may contain a secret.
@@ -73,11 +73,11 @@ pub(crate) fn sockets() -> usize {
 /// Runs `test` on each component's example, and returns the failures.
 pub(crate) async fn each(
     folder: &Path,
-    mut test: impl AsyncFnMut(&Node, &Example) -> Result<(), String>,
+    mut test: impl AsyncFnMut(&TestNode, &ReferenceExample) -> Result<(), String>,
 ) -> Vec<String> {
     let mut faults = Vec::new();
-    for example in Example::all(folder) {
-        let node = Node::new();
+    for example in ReferenceExample::all(folder) {
+        let node = TestNode::new();
         let tried = test(&node, &example).await.and(node.stop().await);
         let name = example.definition.name;
         faults.extend(tried.map_err(|why| format!("{name}: {why}")).err());

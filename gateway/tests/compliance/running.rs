@@ -5,15 +5,15 @@ use std::{
     sync::Arc,
 };
 
-use corten::graph::{HealthState, Label};
+use corten::graph::{HealthState, LabelRequirement};
 use test_support::wait_until;
 use tokio::runtime::Handle;
 
 use crate::{
     SECRET,
-    example::Example,
+    example::ReferenceExample,
     generated::is_secret,
-    node::{Node, each, require, sockets},
+    node::{TestNode, each, require, sockets},
     sandbox,
 };
 
@@ -28,7 +28,7 @@ const PAGES: [&str; 2] = [
 
 /// Starts the example. Returns false if it cannot load because it fetches its exports from a remote
 /// service.
-async fn start(node: &Node, example: &Example) -> Result<bool, String> {
+async fn start(node: &TestNode, example: &ReferenceExample) -> Result<bool, String> {
     match node.load(example).await {
         Ok(_) => Ok(true),
         Err(why) if why.contains(SECRET) => Err(format!("the load error contains a secret: {why}")),
@@ -57,7 +57,7 @@ fn each_component_reports_health_and_own_metrics() {
             require(is_sound, || format!("{health:?}"))?;
             // A block without a label is a singleton, so its metrics need no component label.
             let page = node.metrics();
-            let before = if example.definition.label == Label::None {
+            let before = if example.definition.label == LabelRequirement::None {
                 &page
             } else {
                 &before
@@ -118,7 +118,7 @@ fn reload_replaces_only_changed_components_without_leaks() {
     sandbox::run(async |folder| each(folder, reload).await);
 }
 
-async fn reload(node: &Node, example: &Example) -> Result<(), String> {
+async fn reload(node: &TestNode, example: &ReferenceExample) -> Result<(), String> {
     if !start(node, example).await? {
         return Ok(());
     }
@@ -165,7 +165,7 @@ async fn reload(node: &Node, example: &Example) -> Result<(), String> {
 
     // Its ledger counts remain, and its queued data is delivered before it is removed.
     drop(port);
-    let nothing = Example {
+    let nothing = ReferenceExample {
         text: String::new(),
         ..example.clone()
     };
@@ -180,7 +180,7 @@ async fn reload(node: &Node, example: &Example) -> Result<(), String> {
     })
 }
 
-fn has_queued(node: &Node) -> bool {
+fn has_queued(node: &TestNode) -> bool {
     node.services
         .log()
         .queues()
@@ -189,7 +189,7 @@ fn has_queued(node: &Node) -> bool {
 }
 
 /// Runs the example with one argument changed, so that its component is replaced.
-async fn replacement(node: &Node, example: &Example) -> Option<Example> {
+async fn replacement(node: &TestNode, example: &ReferenceExample) -> Option<ReferenceExample> {
     // Try a value of each type, a sample, a module, and the keywords in the arguments'
     // descriptions.
     let fields = &(example.definition.arguments)().fields;

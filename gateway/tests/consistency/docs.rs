@@ -26,14 +26,14 @@ const HTTP_CLIENT: &str = "client {\nendpoint = \"http://backend\"\n}";
 
 /// The parts of a Markdown page that the tests check.
 #[derive(Debug, Default)]
-struct Page {
+struct MarkdownPage {
     anchors: BTreeSet<String>,
     links: Vec<String>,
     /// Each `alloy` code block, with its line number.
     configs: Vec<(usize, String)>,
 }
 
-impl Page {
+impl MarkdownPage {
     fn parse(source: &str) -> Self {
         let mut page = Self::default();
         let mut text = String::new();
@@ -96,18 +96,22 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 /// The README and all pages under `docs`, by absolute path.
-fn manual() -> BTreeMap<PathBuf, Page> {
+fn manual() -> BTreeMap<PathBuf, MarkdownPage> {
     let mut paths = files(&root().join("docs"), "md");
     paths.push(root().join("README.md"));
     let pages = paths.into_iter().map(|path| {
-        let page = Page::parse(&fs::read_to_string(&path).unwrap());
+        let page = MarkdownPage::parse(&fs::read_to_string(&path).unwrap());
         (path, page)
     });
     pages.collect()
 }
 
 /// Resolves a relative link on the page `from` to a file, and checks its anchor.
-fn resolve(manual: &BTreeMap<PathBuf, Page>, from: &Path, link: &str) -> Result<PathBuf, String> {
+fn resolve(
+    manual: &BTreeMap<PathBuf, MarkdownPage>,
+    from: &Path,
+    link: &str,
+) -> Result<PathBuf, String> {
     let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
     let target = if path.is_empty() {
         from.to_owned()
@@ -115,7 +119,7 @@ fn resolve(manual: &BTreeMap<PathBuf, Page>, from: &Path, link: &str) -> Result<
         let target = from.parent().unwrap().join(path).canonicalize();
         target.map_err(|error| format!("{}: {link}: {error}", from.display()))?
     };
-    let has_anchor = |page: &Page| page.anchors.contains(anchor);
+    let has_anchor = |page: &MarkdownPage| page.anchors.contains(anchor);
     if anchor.is_empty() || manual.get(&target).is_some_and(has_anchor) {
         Ok(target)
     } else {
@@ -155,7 +159,8 @@ fn links_and_anchors_resolve() {
 #[test]
 fn missing_files_and_headings_are_detected() {
     let path = root().join("README.md");
-    let page = Page::parse("# `a.b`: C\n# D\n# D\n```sh\n# E\n[x](y)\n```\n[two\nlines](z)\n");
+    let page =
+        MarkdownPage::parse("# `a.b`: C\n# D\n# D\n```sh\n# E\n[x](y)\n```\n[two\nlines](z)\n");
     assert_eq!(page.links, ["z"]);
     let manual = BTreeMap::from([(path.clone(), page)]);
     for link in ["#ab-c", "#d", "README.md#d-1", "Cargo.toml"] {

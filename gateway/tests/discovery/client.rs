@@ -3,13 +3,13 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use test_support::eventually;
 
-use crate::graph::{Asked, Graph, Server, json, redirect, status, until_given};
+use crate::graph::{MockServer, ReceivedRequest, TestGraph, json, redirect, status, until_given};
 
 const TARGETS: &str = r#"[{"targets": ["a:1"]}]"#;
 
 /// Runs `discovery.http` with this URL and these arguments until it has targets.
-async fn find(label: &str, url: &str, arguments: &str) -> Graph {
-    let graph = Graph::run(&format!(
+async fn find(label: &str, url: &str, arguments: &str) -> TestGraph {
+    let graph = TestGraph::run(&format!(
         "discovery.http \"{label}\" {{\n url = \"{url}\"\n refresh_interval = \"20ms\"\n {arguments}\n}}\n\
          test.sink \"{label}\" {{\n targets = discovery.http.{label}.targets\n}}"
     ))
@@ -58,7 +58,7 @@ async fn sends_configured_credentials() {
         ),
     ];
     for (label, arguments, expected) in table {
-        let server = Server::start(|_| json(TARGETS)).await;
+        let server = MockServer::start(|_| json(TARGETS)).await;
         let _graph = find(label, &server.url, &arguments).await;
         let asked = &server.asked()[0];
         assert_eq!(asked.header("authorization"), expected, "{label}");
@@ -72,11 +72,11 @@ async fn credential_file_is_reloaded_and_missing_file_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "one").unwrap();
-    let server = Server::start(|_| json(TARGETS)).await;
+    let server = MockServer::start(|_| json(TARGETS)).await;
     let arguments = format!("bearer_token_file = \"{}\"", secret.display());
     let graph = find("changed", &server.url, &arguments).await;
     std::fs::write(&secret, "two").unwrap();
-    let is_new = |asked: &Asked| asked.header("authorization") == "Bearer two";
+    let is_new = |asked: &ReceivedRequest| asked.header("authorization") == "Bearer two";
     eventually(async || server.asked().iter().any(is_new)).await;
     std::fs::remove_file(&secret).unwrap();
     eventually(async || !graph.health("discovery.http.changed").await.0).await;
@@ -89,10 +89,10 @@ async fn credential_file_is_reloaded_and_missing_file_is_reported() {
 
 #[tokio::test]
 async fn redirect_to_another_host_drops_credentials() {
-    let other = Server::start(|_| json(TARGETS)).await;
+    let other = MockServer::start(|_| json(TARGETS)).await;
     // The same server under another host name.
     let place = format!("{}/elsewhere", other.url.replace("127.0.0.1", "localhost"));
-    let server = Server::start(move |asked| match asked.path.as_str() {
+    let server = MockServer::start(move |asked| match asked.path.as_str() {
         "/" => redirect("/here"),
         "/here" => redirect(&place),
         path => panic!("{path}"),
@@ -116,12 +116,12 @@ async fn redirect_to_another_host_drops_credentials() {
 
 #[tokio::test]
 async fn redirects_are_limited_and_can_be_disabled() {
-    let server = Server::start(|_| redirect("/again")).await;
+    let server = MockServer::start(|_| redirect("/again")).await;
     for (label, arguments, words) in [
         ("endless", "", "redirected more than 10 times"),
         ("refused", "follow_redirects = false", "returned 302"),
     ] {
-        let graph = Graph::run(&format!(
+        let graph = TestGraph::run(&format!(
             "discovery.http \"{label}\" {{\n url = \"{}\"\n {arguments}\n}}",
             server.url
         ))
@@ -136,7 +136,7 @@ async fn oauth_token_is_cached_and_renewed_when_rejected() {
     // The server accepts client credentials only in the form body, and its first token is invalid.
     let given = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
     let count = given.clone();
-    let tokens = Server::start(move |asked| {
+    let tokens = MockServer::start(move |asked| {
         if !asked.header("authorization").is_empty() {
             return status(401);
         }
@@ -146,7 +146,7 @@ async fn oauth_token_is_cached_and_renewed_when_rejected() {
         ))
     })
     .await;
-    let server = Server::start(|asked| match asked.header("authorization") {
+    let server = MockServer::start(|asked| match asked.header("authorization") {
         "Bearer t1" => json(TARGETS),
         _ => status(401),
     })
@@ -197,7 +197,7 @@ async fn empty_secrets_count_as_unset() {
             "",
         ),
     ] {
-        let server = Server::start(|_| json(TARGETS)).await;
+        let server = MockServer::start(|_| json(TARGETS)).await;
         let _graph = find(label, &server.url, &arguments).await;
         assert_eq!(
             server.asked()[0].header("authorization"),
@@ -209,7 +209,7 @@ async fn empty_secrets_count_as_unset() {
 
 #[tokio::test]
 async fn url_credentials_are_sent_and_not_exposed() {
-    let server = Server::start(|_| json(TARGETS)).await;
+    let server = MockServer::start(|_| json(TARGETS)).await;
     let url = server.url.replace("http://", "http://me:p%40ss@");
     let _graph = find("account", &url, "").await;
     assert_eq!(
@@ -223,7 +223,7 @@ async fn url_credentials_are_sent_and_not_exposed() {
 #[tokio::test]
 async fn endpoint_params_override_token_request_defaults() {
     // This server returns 403 for header authentication, and 201 with the token.
-    let tokens = Server::start(|asked| match asked.header("authorization") {
+    let tokens = MockServer::start(|asked| match asked.header("authorization") {
         "" => {
             let mut answer = json(r#"{"access_token": "t"}"#);
             *answer.status_mut() = axum::http::StatusCode::CREATED;
@@ -232,7 +232,7 @@ async fn endpoint_params_override_token_request_defaults() {
         _ => status(403),
     })
     .await;
-    let server = Server::start(|asked| match asked.header("authorization") {
+    let server = MockServer::start(|asked| match asked.header("authorization") {
         "Bearer t" => json(TARGETS),
         _ => status(401),
     })
@@ -255,7 +255,7 @@ async fn endpoint_params_override_token_request_defaults() {
 async fn connects_through_socks_proxy() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 
-    let server = Server::start(|_| json(TARGETS)).await;
+    let server = MockServer::start(|_| json(TARGETS)).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy = listener.local_addr().unwrap();
     let place = server.url.strip_prefix("http://").unwrap().to_owned();
@@ -287,8 +287,8 @@ async fn connects_through_socks_proxy() {
 
 #[tokio::test]
 async fn proxy_is_used_except_for_no_proxy_hosts() {
-    let server = Server::start(|_| json(TARGETS)).await;
-    let proxy = Server::start(|_| json(TARGETS)).await;
+    let server = MockServer::start(|_| json(TARGETS)).await;
+    let proxy = MockServer::start(|_| json(TARGETS)).await;
     let through = format!("proxy_url = \"{}\"", proxy.url);
     let _graph = find("proxied", &format!("{}/x", server.url), &through).await;
     assert!(server.asked().is_empty());

@@ -9,7 +9,7 @@ use axum::{Router, body::Body, http::Response};
 use test_support::eventually;
 use tokio::task::JoinSet;
 
-use crate::graph::{Graph, Server, given, json, status, until_given};
+use crate::graph::{MockServer, TestGraph, given, json, status, until_given};
 
 /// A container in the network `n`.
 fn container(id: &str, ip: &str) -> String {
@@ -48,7 +48,7 @@ fn listen(socket: &Path, containers: &Containers, tasks: &mut JoinSet<()>) {
 async fn targets_follow_socket_engine_and_survive_its_outage() {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("d.sock");
-    let graph = Graph::run(&format!(
+    let graph = TestGraph::run(&format!(
         "discovery.docker \"socket\" {{\n host = \"unix://{}\"\n refresh_interval = \"20ms\"\n}}\n\
          test.sink \"socket\" {{\n targets = discovery.docker.socket.targets\n}}",
         socket.display()
@@ -115,12 +115,12 @@ async fn http_engine_gets_credentials_and_filters() {
     let containers: Containers = Arc::default();
     *containers.lock().unwrap() = (200, format!("[{}]", container("a", "fd00::1")));
     let script = containers.clone();
-    let server = Server::start(move |asked| match asked.header("authorization") {
+    let server = MockServer::start(move |asked| match asked.header("authorization") {
         "Basic YTpi" => answer(&asked.path, &script),
         _ => status(401),
     })
     .await;
-    let _graph = Graph::run(&format!(
+    let _graph = TestGraph::run(&format!(
         r#"
         discovery.docker "http" {{
             host             = "{}"
@@ -151,7 +151,7 @@ async fn http_engine_gets_credentials_and_filters() {
     let path = path.decode_utf8_lossy();
     assert!(path.contains(r#"{"label":["x=y","z"]}"#), "{path}");
     // Without credentials in its own block, a TCP engine receives none.
-    let graph = Graph::run(&format!(
+    let graph = TestGraph::run(&format!(
         "discovery.docker \"tcp\" {{\n host = \"{}\"\n refresh_interval = \"20ms\"\n}}",
         server.url.replace("http://", "tcp://")
     ))

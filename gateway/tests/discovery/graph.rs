@@ -40,7 +40,7 @@ const TABLE: &[Definition] = &[
     Definition::component::<discovery::process::Component>("discovery.process", STABLE),
     Definition::component::<discovery::puppetdb::Component>("discovery.puppetdb", STABLE),
     Definition::component::<discovery::relabel::Component>("discovery.relabel", STABLE),
-    Definition::component::<Sink>("test.sink", STABLE),
+    Definition::component::<TargetSink>("test.sink", STABLE),
 ];
 
 const STABLE: Stability = Stability::GenerallyAvailable;
@@ -51,7 +51,7 @@ pub(crate) type Target = BTreeMap<String, String>;
 static GIVEN: Mutex<BTreeMap<String, Vec<Target>>> = Mutex::new(BTreeMap::new());
 
 /// Records targets.
-struct Sink;
+struct TargetSink;
 
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 struct SinkArguments {
@@ -61,11 +61,11 @@ struct SinkArguments {
 }
 
 #[derive(syntax::Exports, Clone, Debug)]
-struct Nothing {}
+struct NoExports {}
 
-impl Component for Sink {
+impl Component for TargetSink {
     type Arguments = SinkArguments;
-    type Exports = Nothing;
+    type Exports = NoExports;
 
     fn build(arguments: SinkArguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let mut given = GIVEN.lock().unwrap();
@@ -73,19 +73,19 @@ impl Component for Sink {
         Ok(Self)
     }
 
-    fn exports(&self) -> Nothing {
-        Nothing {}
+    fn exports(&self) -> NoExports {
+        NoExports {}
     }
 }
 
 /// A graph that runs until it is dropped.
-pub(crate) struct Graph {
+pub(crate) struct TestGraph {
     engine: Arc<Engine>,
     services: Services,
     _tasks: JoinSet<()>,
 }
 
-impl Graph {
+impl TestGraph {
     /// Runs a configuration.
     pub(crate) async fn run(text: &str) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
@@ -155,13 +155,13 @@ pub(crate) async fn until_given(sink: &str, label: &str, expected: &[&str]) {
 
 /// A request that the server received.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct ReceivedRequest {
     pub(crate) path: String,
     pub(crate) headers: HeaderMap,
     pub(crate) body: String,
 }
 
-impl Asked {
+impl ReceivedRequest {
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers
             .get(name)
@@ -170,26 +170,26 @@ impl Asked {
 }
 
 /// A scripted HTTP server on loopback that records its requests.
-pub(crate) struct Server {
+pub(crate) struct MockServer {
     pub(crate) url: String,
-    asked: Arc<Mutex<Vec<Asked>>>,
+    asked: Arc<Mutex<Vec<ReceivedRequest>>>,
     _tasks: JoinSet<()>,
 }
 
-impl Server {
+impl MockServer {
     pub(crate) async fn start(
-        script: impl Fn(&Asked) -> Response<Body> + Clone + Send + Sync + 'static,
+        script: impl Fn(&ReceivedRequest) -> Response<Body> + Clone + Send + Sync + 'static,
     ) -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let asked: Arc<Mutex<Vec<Asked>>> = Arc::default();
+        let asked: Arc<Mutex<Vec<ReceivedRequest>>> = Arc::default();
         let log = asked.clone();
         let answer = move |request: Request| {
             let (script, log) = (script.clone(), log.clone());
             async move {
                 let (head, body) = request.into_parts();
                 let body = axum::body::to_bytes(body, 1 << 20).await.unwrap();
-                let asked = Asked {
+                let asked = ReceivedRequest {
                     path: head.uri.to_string(),
                     headers: head.headers,
                     body: String::from_utf8(body.to_vec()).unwrap(),
@@ -212,7 +212,7 @@ impl Server {
     }
 
     /// All requests so far.
-    pub(crate) fn asked(&self) -> Vec<Asked> {
+    pub(crate) fn asked(&self) -> Vec<ReceivedRequest> {
         self.asked.lock().unwrap().clone()
     }
 }

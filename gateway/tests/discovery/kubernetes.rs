@@ -4,10 +4,10 @@ use axum::{body::Body, http::Response};
 use serde_json::{Value, json};
 use test_support::{
     eventually,
-    kubernetes::{Api, gone},
+    kubernetes::{MockApiServer, gone},
 };
 
-use crate::graph::{Graph, given, status, until_given};
+use crate::graph::{TestGraph, given, status, until_given};
 
 const PODS: &str = "/api/v1/namespaces/shop/pods";
 
@@ -20,7 +20,7 @@ fn pod(name: &str, ip: &str) -> Value {
     })
 }
 
-fn config(sink: &str, api: &Api, arguments: &str) -> String {
+fn config(sink: &str, api: &MockApiServer, arguments: &str) -> String {
     format!(
         "discovery.kubernetes \"{sink}\" {{\n\
          api_server = \"http://{}\"\n role = \"pod\"\n\
@@ -32,9 +32,9 @@ fn config(sink: &str, api: &Api, arguments: &str) -> String {
 
 #[tokio::test]
 async fn targets_follow_watch_and_survive_server_outage() {
-    let mut api = Api::start().await;
+    let mut api = MockApiServer::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
-    let graph = Graph::run(&config("k8s_watch", &api, "bearer_token = \"t\"")).await;
+    let graph = TestGraph::run(&config("k8s_watch", &api, "bearer_token = \"t\"")).await;
     let id = "discovery.kubernetes.k8s_watch";
     let is_well = async || graph.health(id).await.0;
     let given_are =
@@ -59,7 +59,7 @@ async fn targets_follow_watch_and_survive_server_outage() {
     }
 
     // A bookmark advances the resource version from which the watch resumes.
-    api.say(PODS, |version| {
+    api.send_event(PODS, |version| {
         json!({ "type": "BOOKMARK", "object": {
             "kind": "Pod", "apiVersion": "v1",
             "metadata": { "resourceVersion": version.to_string() },
@@ -86,11 +86,11 @@ async fn targets_follow_watch_and_survive_server_outage() {
 
 #[tokio::test]
 async fn components_watching_the_same_pods_share_a_watch() {
-    let mut api = Api::start().await;
+    let mut api = MockApiServer::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
     let sinks = ["k8s_shared_a", "k8s_shared_b"];
     let both = sinks.map(|sink| config(sink, &api, "")).join("\n");
-    let graph = Graph::run(&both).await;
+    let graph = TestGraph::run(&both).await;
     for sink in sinks {
         until_given(sink, "__address__", &["10.0.0.1:80"]).await;
     }
@@ -109,10 +109,10 @@ async fn components_watching_the_same_pods_share_a_watch() {
 
 #[tokio::test]
 async fn expired_resource_version_triggers_relist() {
-    let mut api = Api::start().await;
+    let mut api = MockApiServer::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
     api.set(PODS, "b", Some(pod("b", "10.0.0.2")));
-    let graph = Graph::run(&config("k8s_gone", &api, "")).await;
+    let graph = TestGraph::run(&config("k8s_gone", &api, "")).await;
     until_given("k8s_gone", "__address__", &["10.0.0.1:80", "10.0.0.2:80"]).await;
     // Changes expire while the watch is down. The server reports this with an error event.
     api.stop().await;
@@ -142,12 +142,12 @@ async fn expired_resource_version_triggers_relist() {
 
 #[tokio::test]
 async fn expired_resource_version_is_not_a_failure() {
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
-    let graph = Graph::run(&config("k8s_expired", &api, "")).await;
+    let graph = TestGraph::run(&config("k8s_expired", &api, "")).await;
     until_given("k8s_expired", "__address__", &["10.0.0.1:80"]).await;
     let lists = api.asked(false).len();
-    api.say(PODS, |_| gone());
+    api.send_event(PODS, |_| gone());
     eventually(async || api.asked(false).len() > lists).await;
     api.set(PODS, "b", Some(pod("b", "10.0.0.2")));
     until_given(
@@ -162,7 +162,7 @@ async fn expired_resource_version_is_not_a_failure() {
 
 #[tokio::test]
 async fn invalid_and_error_responses_keep_targets() {
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
     api.instead(Some(|_| {
         let status = json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 403,
@@ -172,7 +172,7 @@ async fn invalid_and_error_responses_keep_targets() {
             .body(Body::from(status.to_string()));
         Some(answer.unwrap())
     }));
-    let graph = Graph::run(&config("k8s_rubbish", &api, "")).await;
+    let graph = TestGraph::run(&config("k8s_rubbish", &api, "")).await;
     let id = "discovery.kubernetes.k8s_rubbish";
     eventually(async || graph.health(id).await.1.contains("forbidden")).await;
     api.instead(Some(|_| Some(crate::graph::json("{\"items\": 7}"))));
@@ -181,7 +181,7 @@ async fn invalid_and_error_responses_keep_targets() {
     api.instead(None);
     until_given("k8s_rubbish", "__address__", &["10.0.0.1:80"]).await;
     // An invalid event does not affect the events around it.
-    api.say(PODS, |_| json!("rubbish"));
+    api.send_event(PODS, |_| json!("rubbish"));
     api.set(PODS, "b", Some(pod("b", "10.0.0.2")));
     until_given(
         "k8s_rubbish",
@@ -197,7 +197,7 @@ async fn invalid_and_error_responses_keep_targets() {
 
 #[tokio::test]
 async fn requests_use_namespaces_selectors_and_metadata() {
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     let slices = |namespace: &str| {
         format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices")
     };
@@ -232,7 +232,7 @@ async fn requests_use_namespaces_selectors_and_metadata() {
         api.address
     );
     std::fs::write(&path, file).unwrap();
-    let _graph = Graph::run(&format!(
+    let _graph = TestGraph::run(&format!(
         r#"
         discovery.kubernetes "k8s_slices" {{
             kubeconfig_file = "{}"
@@ -302,7 +302,7 @@ async fn requests_use_namespaces_selectors_and_metadata() {
 
 #[tokio::test]
 async fn outside_a_pod_health_names_required_arguments() {
-    let graph = Graph::run("discovery.kubernetes \"k8s_pod\" { role = \"node\" }").await;
+    let graph = TestGraph::run("discovery.kubernetes \"k8s_pod\" { role = \"node\" }").await;
     let id = "discovery.kubernetes.k8s_pod";
     eventually(async || {
         graph
@@ -321,19 +321,19 @@ async fn invalid_kubernetes_arguments_are_rejected() {
         ("role = \"pod\"\n api_server = \"h:1\"", "api_server"),
     ] {
         let text = format!("discovery.kubernetes \"x\" {{\n {arguments}\n}}");
-        let refused = Graph::refuse(&text).await;
+        let refused = TestGraph::refuse(&text).await;
         assert!(refused.contains(expected), "{refused}\nnot: {expected}");
     }
 }
 
 #[tokio::test]
 async fn ignored_arguments_are_accepted_and_last_selector_wins() {
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
     let arguments = "enable_http2 = false\n selectors {\n role = \"pod\"\n label = \"a=1\"\n}\n\
                      selectors {\n role = \"pod\"\n label = \"b=2\"\n}\n\
                      selectors {\n role = \"service\"\n}\n attach_metadata {\n namespace = false\n}";
-    let _graph = Graph::run(&config("k8s_selectors", &api, arguments)).await;
+    let _graph = TestGraph::run(&config("k8s_selectors", &api, arguments)).await;
     until_given("k8s_selectors", "__address__", &["10.0.0.1:80"]).await;
     let asked = api.asked(false);
     assert!(asked[0].1.contains("labelSelector=b%3D2"), "{asked:?}");
@@ -342,7 +342,7 @@ async fn ignored_arguments_are_accepted_and_last_selector_wins() {
 
 #[tokio::test]
 async fn forbidden_namespace_affects_only_its_own_targets() {
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
     api.instead(Some(|asked| {
         let status = json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 403,
@@ -354,7 +354,7 @@ async fn forbidden_namespace_affects_only_its_own_targets() {
             .then(|| answer.unwrap())
     }));
     let text = config("k8s_forbidden", &api, "").replace("[\"shop\"]", "[\"shop\", \"theirs\"]");
-    let graph = Graph::run(&text).await;
+    let graph = TestGraph::run(&text).await;
     until_given("k8s_forbidden", "__address__", &["10.0.0.1:80"]).await;
     let id = "discovery.kubernetes.k8s_forbidden";
     eventually(async || graph.health(id).await.1.contains("theirs")).await;

@@ -3,11 +3,13 @@
 use serde_json::json as value;
 use test_support::eventually;
 
-use crate::graph::{Asked, Graph, Server, Target, given, json, status, until_given};
+use crate::graph::{
+    MockServer, ReceivedRequest, Target, TestGraph, given, json, status, until_given,
+};
 
 /// Runs a discovery component until it has these addresses, and returns its targets.
 async fn find(kind: &str, arguments: &str, addresses: &[&str]) -> Vec<Target> {
-    let _graph = Graph::run(&format!(
+    let _graph = TestGraph::run(&format!(
         "discovery.{kind} \"x\" {{\n {arguments}\n}}\n\
          test.sink \"{kind}\" {{\n targets = discovery.{kind}.x.targets\n}}"
     ))
@@ -40,7 +42,7 @@ async fn consul_targets_have_tags_and_health() {
         instance("1", "", "passing"),
         instance("2", "10.0.0.2", "critical")
     ]);
-    let server = Server::start(move |asked: &Asked| {
+    let server = MockServer::start(move |asked: &ReceivedRequest| {
         if asked.header("x-consul-token") != "t0ken" {
             return status(403);
         }
@@ -75,7 +77,7 @@ async fn consul_targets_have_tags_and_health() {
 
 #[tokio::test]
 async fn discovers_nomad_services() {
-    let server = Server::start(|asked: &Asked| match asked.path.as_str() {
+    let server = MockServer::start(|asked: &ReceivedRequest| match asked.path.as_str() {
         "/v1/services?namespace=default&region=global&stale=" => json(
             r#"[{"Namespace": "default", "Services": [{"ServiceName": "web", "Tags": ["a"]}]}]"#,
         ),
@@ -111,7 +113,7 @@ async fn discovers_kubelet_pods_in_selected_namespaces() {
     let pods = value!({ "kind": "PodList", "items": [
         pod("a", "shop", "10.0.0.1"), pod("b", "other", "10.0.0.2"),
     ] });
-    let server = Server::start(move |asked: &Asked| match asked.path.as_str() {
+    let server = MockServer::start(move |asked: &ReceivedRequest| match asked.path.as_str() {
         "/pods" => json(pods.to_string()),
         _ => status(404),
     })
@@ -132,11 +134,14 @@ async fn marathon_targets_use_application_ports() {
           "container": { "portMappings": [{ "containerPort": 80 }] } },
         { "id": "/plain", "tasks": [{ "id": "t3", "host": "h3", "ports": [31002] }] },
     ] });
-    let server = Server::start(move |asked: &Asked| match asked.header("authorization") {
-        "token=s3cret" => json(apps.to_string()),
-        _ => status(401),
-    })
-    .await;
+    let server =
+        MockServer::start(
+            move |asked: &ReceivedRequest| match asked.header("authorization") {
+                "token=s3cret" => json(apps.to_string()),
+                _ => status(401),
+            },
+        )
+        .await;
     let arguments = format!("servers = [\"{}\"]\n auth_token = \"s3cret\"", server.url);
     let expected = ["10.0.0.2:80", "h1:31000", "h1:9000", "h3:31002"];
     let found = find("marathon", &arguments, &expected).await;
@@ -154,7 +159,7 @@ async fn discovers_puppetdb_resources_by_query() {
         "tags": ["a", "b"], "file": "f", "environment": "prod",
         "parameters": { "port": 80, "hosts": ["x", "y"], "deep": { "er": true }, "none": "" },
     }]);
-    let server = Server::start(move |asked: &Asked| {
+    let server = MockServer::start(move |asked: &ReceivedRequest| {
         assert_eq!(
             (&*asked.path, &*asked.body),
             ("/pdb/query/v4", r#"{"query":"q"}"#)
@@ -181,7 +186,7 @@ async fn eureka_accepts_single_object_instead_of_list() {
         "port": { "$": 8080, "@enabled": "true" },
         "dataCenterInfo": { "@class": "x", "name": "MyOwn" }, "metadata": { "@class": "y", "a-b": "c" },
     } } } });
-    let server = Server::start(move |asked: &Asked| match asked.path.as_str() {
+    let server = MockServer::start(move |asked: &ReceivedRequest| match asked.path.as_str() {
         "/eureka/apps" => json(apps.to_string()),
         _ => status(404),
     })
@@ -205,7 +210,7 @@ async fn eureka_accepts_single_object_instead_of_list() {
 
 #[tokio::test]
 async fn discovers_swarm_tasks_services_and_nodes() {
-    let server = Server::start(|asked: &Asked| {
+    let server = MockServer::start(|asked: &ReceivedRequest| {
         let (path, filters) = asked.path.split_once("?filters=").unwrap();
         let answer = match path {
             "/nodes" => value!([{ "ID": "n1",
@@ -278,7 +283,7 @@ async fn ec2_discovery_follows_pagination() {
     const SECOND: &str = "<item><instancesSet><item><instanceId>i-3</instanceId><vpcId>v-1</vpcId><networkInterfaceSet>
         <item><subnetId>s-1</subnetId><ipv6AddressesSet><item><ipv6Address>fd00::3</ipv6Address></item></ipv6AddressesSet>
         </item></networkInterfaceSet></item></instancesSet></item>";
-    let server = Server::start(|asked: &Asked| {
+    let server = MockServer::start(|asked: &ReceivedRequest| {
         let credential = "AWS4-HMAC-SHA256 Credential=ME/";
         let authorization = asked.header("authorization");
         if !authorization.starts_with(credential) || !authorization.contains("/eu-west-1/ec2/aws4_request") {
@@ -326,7 +331,7 @@ async fn lightsail_discovery_follows_pagination() {
         "bundleId": "nano", "supportCode": "1/i", "ipv6Addresses": ["fd00::1"], "state": { "code": 16, "name": "running" },
         "location": { "availabilityZone": "eu-west-1a" }, "tags": [{ "key": "a-b", "value": "c" }, { "key": "alone" }],
     }]);
-    let server = Server::start(move |asked: &Asked| {
+    let server = MockServer::start(move |asked: &ReceivedRequest| {
         assert_eq!(
             asked.header("x-amz-target"),
             "Lightsail_20161128.GetInstances"
@@ -356,7 +361,7 @@ async fn lightsail_discovery_follows_pagination() {
 
 #[tokio::test]
 async fn discovers_own_process() {
-    let graph = Graph::run(
+    let graph = TestGraph::run(
         "discovery.process \"x\" { }\ntest.sink \"process\" {\n targets = discovery.process.x.targets\n}",
     )
     .await;

@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 use axum::{body::Body, http::Response};
 use test_support::eventually;
 
-use crate::graph::{Graph, Server, given, json, status, until_given};
+use crate::graph::{MockServer, TestGraph, given, json, status, until_given};
 
 /// A server whose response can be changed.
-async fn changing(first: &str) -> (Server, Arc<Mutex<(u16, String)>>) {
+async fn changing(first: &str) -> (MockServer, Arc<Mutex<(u16, String)>>) {
     let answer = Arc::new(Mutex::new((200, first.to_owned())));
     let script = answer.clone();
-    let server = Server::start(move |_| match &*script.lock().unwrap() {
+    let server = MockServer::start(move |_| match &*script.lock().unwrap() {
         (200, body) => json(body.clone()),
         (0, body) => Response::new(Body::from(body.clone())),
         (code, _) => status(*code),
@@ -25,7 +25,7 @@ async fn http_targets_are_relabelled_and_survive_failures() {
     let (server, answer) =
         changing(r#"[{"targets": ["b:1", "a:1"], "labels": {"__meta_zone": "eu", "role": "db"}}]"#)
             .await;
-    let graph = Graph::run(&format!(
+    let graph = TestGraph::run(&format!(
         r#"
         discovery.http "story" {{
             url              = "{}/targets"
@@ -84,7 +84,7 @@ async fn http_targets_are_relabelled_and_survive_failures() {
 
 #[tokio::test]
 async fn targets_outlive_a_change_of_arguments() {
-    let server = Server::start(|asked| match asked.path.as_str() {
+    let server = MockServer::start(|asked| match asked.path.as_str() {
         "/good" => json(r#"[{"targets": ["a:1"]}]"#),
         _ => status(500),
     })
@@ -96,7 +96,7 @@ async fn targets_outlive_a_change_of_arguments() {
             server.url
         )
     };
-    let graph = Graph::run(&config("/good")).await;
+    let graph = TestGraph::run(&config("/good")).await;
     until_given("moved", "__address__", &["a:1"]).await;
     graph.load(&config("/bad")).await;
     eventually(async || !graph.health("discovery.http.moved").await.0).await;
@@ -119,7 +119,7 @@ async fn target_files_are_added_changed_corrupted_and_removed() {
         r#"[{"targets": ["a:1"], "labels": {"job": "x"}}]"#,
     );
     // The refresh interval is long, so updates can only come from watching the directory.
-    let graph = Graph::run(&format!(
+    let graph = TestGraph::run(&format!(
         r#"
         discovery.file "story" {{
             files            = ["{0}/a_*.json", "{0}/other.json"]
@@ -160,7 +160,7 @@ async fn target_files_are_added_changed_corrupted_and_removed() {
 
 #[tokio::test]
 async fn targets_are_maps_in_expressions() {
-    let _graph = Graph::run(
+    let _graph = TestGraph::run(
         r#"
         discovery.relabel "values" {
             targets = array.concat([{"__address__" = "a:1", "port" = 80}], [{"__address__" = "b:1"}])
@@ -236,7 +236,7 @@ async fn invalid_discovery_arguments_are_rejected() {
         ),
     ];
     for (text, expected) in table {
-        let refused = Graph::refuse(text).await;
+        let refused = TestGraph::refuse(text).await;
         assert!(refused.contains(expected), "{refused}\nnot: {expected}");
     }
 }

@@ -31,7 +31,7 @@ async fn each_item_keeps_its_own_components() {
     let foreach = views.iter().find(|view| &*view.id == "foreach.f1").unwrap();
     assert_eq!(foreach.modules.len(), 2);
 
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     let ctx = seen("test.text.f1").ctx.unwrap();
     let publish = |value: &str| {
         let value = value.to_owned();
@@ -61,7 +61,7 @@ async fn invalid_collection_keeps_current_items() {
         }
     ";
     load(&engine, text).await;
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     let ctx = seen("test.text.f2").ctx.unwrap();
     let publish = |value: &str| {
         let value = value.to_owned();

@@ -3,7 +3,7 @@
 use std::{fs, path::Path, sync::Arc};
 
 use corten::graph::{Engine, HealthState, Stability};
-use test_support::{eventually, git::Repository};
+use test_support::{eventually, git::BareRepository};
 
 use crate::{
     parts::*,
@@ -38,7 +38,7 @@ fn text(repository: &str, revision: &str, path: &str, instance: &str, more: &str
 #[tokio::test]
 async fn follows_local_repository() {
     let folder = tempfile::tempdir().unwrap();
-    let repository = Repository::new(&folder.path().join("repo"));
+    let repository = BareRepository::new(&folder.path().join("repo"));
     let place = repository.path.display().to_string();
     let first = repository.commit("main", &[(FILE, &module("one"))]);
     repository.tag("v1", first);
@@ -47,7 +47,7 @@ async fn follows_local_repository() {
     load(&engine, &text("main", FILE)).await;
     let id = "lib.pipe.g1/test.sink.s";
     assert_eq!(seen(id).notes, ["one"]);
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     repository.commit("main", &[(FILE, &module("two"))]);
     eventually(async || seen(id).running == 2).await;
     repository.commit("main", &[(FILE, "declare \"pipe\" {")]);
@@ -80,7 +80,7 @@ async fn follows_local_repository() {
 #[tokio::test]
 async fn fetches_http_repository_with_credentials() {
     let folder = tempfile::tempdir().unwrap();
-    let repository = Repository::new(&folder.path().join("repo"));
+    let repository = BareRepository::new(&folder.path().join("repo"));
     let nested = "import.file \"deep\" { filename = file.path_join(module_path, \"deep.alloy\") }
         declare \"pipe\" { deep.pipe \"d\" { } }";
     let files = |note: &str| [("deep.alloy", module(note)), (FILE, nested.to_owned())];
@@ -108,7 +108,7 @@ async fn fetches_http_repository_with_credentials() {
         "the error contains the password: {cause}"
     );
     load(&engine, &text("main", "p")).await;
-    let following = Following::of(&engine);
+    let following = ExportPropagation::of(&engine);
     let id = "lib.pipe.g2/deep.pipe.d/test.sink.s";
     assert_eq!(seen(id).notes, ["deep"]);
     // Nested imports are read from the same commit, and are updated with it.
@@ -139,13 +139,13 @@ async fn fetches_http_repository_with_credentials() {
 async fn unreachable_repository_keeps_cached_module() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("repo");
-    let repository = Repository::new(&path);
+    let repository = BareRepository::new(&path);
     repository.commit("main", &[(FILE, &module("one"))]);
     let place = path.display().to_string();
     let text = text(&place, "main", "modules", "g3", "");
     let engine = keeping(folder.path());
     load(&engine, &text).await;
-    let following = Following::of(&engine);
+    let following = ExportPropagation::of(&engine);
     let away = folder.path().join("away");
     fs::rename(&path, &away).unwrap();
     let (import, ill) = ("import.git.lib", HealthState::Unhealthy);
@@ -164,7 +164,7 @@ async fn unreachable_repository_keeps_cached_module() {
     services.keep_in(folder.path().join("data"));
     let engine = Arc::new(Engine::new(TABLE, Stability::GenerallyAvailable, services));
     load(&engine, &text).await;
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     becomes(
         &engine,
         import,

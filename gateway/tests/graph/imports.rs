@@ -53,7 +53,7 @@ async fn file_change_updates_module_under_traffic() {
         import(&path)
     );
     load(&engine, &text).await;
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     let id = "lib.pipe.i1/test.sink.s";
     assert_eq!(seen(id).notes, ["one"]);
     let port = engine.port(id).await.unwrap();
@@ -85,7 +85,7 @@ async fn invalid_module_is_reported_and_not_applied() {
     let engine = Arc::new(engine());
     let text = format!("{}\nlib.pipe \"i2\" {{ }}", import(&path));
     load(&engine, &text).await;
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     let import = "import.file.lib";
     becomes(&engine, import, HealthState::Healthy).await;
     for (bad, reason) in [
@@ -156,7 +156,7 @@ async fn modules_import_sibling_modules() {
             .iter()
             .any(|view| &*view.id == "import.file.lib/import.file.deep")
     );
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     fs::write(
         inside.join("deep").join("x.alloy"),
         c.replace("+ module_path", ""),
@@ -177,7 +177,7 @@ async fn string_import_follows_its_content() {
         module("one")
     );
     load(&engine, &text).await;
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     let ctx = seen("test.text.i4").ctx.unwrap();
     let publish = |value: String| ctx.publish(&TextExports { value });
     publish("declare \"pipe\" {".to_owned());

@@ -108,7 +108,7 @@ async fn values_propagate_through_arguments_and_exports() {
     ";
     load(&engine, text).await;
     assert_eq!(seen("test.sink.m3").notes, ["old?!."]);
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     let value = "new".to_owned();
     seen("test.text.m3")
         .ctx

@@ -40,18 +40,18 @@ pub(crate) const TABLE: &[Definition] = &[
     ),
     Definition::fetching::<remote::s3::Component>("remote.s3", Stability::GenerallyAvailable),
     Definition::fetching::<remote::vault::Component>("remote.vault", Stability::GenerallyAvailable),
-    Definition::component::<Reader>("test.reader", Stability::GenerallyAvailable).patient(),
-    Definition::component::<Sink>("test.sink", Stability::GenerallyAvailable),
-    Definition::component::<Source>("test.source", Stability::GenerallyAvailable),
-    Definition::component::<Text>("test.text", Stability::GenerallyAvailable),
-    Definition::component::<Young>("test.young", Stability::Experimental),
+    Definition::component::<FileReader>("test.reader", Stability::GenerallyAvailable).patient(),
+    Definition::component::<TestSink>("test.sink", Stability::GenerallyAvailable),
+    Definition::component::<TestSource>("test.source", Stability::GenerallyAvailable),
+    Definition::component::<TextExporter>("test.text", Stability::GenerallyAvailable),
+    Definition::component::<ExperimentalComponent>("test.young", Stability::Experimental),
 ];
 
 /// The recorded events of each component, by ID. Tests use distinct IDs.
-pub(crate) static SEEN: Mutex<BTreeMap<String, Seen>> = Mutex::new(BTreeMap::new());
+pub(crate) static SEEN: Mutex<BTreeMap<String, ComponentLog>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ComponentLog {
     pub(crate) built: u64,
     pub(crate) notes: Vec<String>,
     pub(crate) running: u64,
@@ -62,18 +62,18 @@ pub(crate) struct Seen {
     pub(crate) ctx: Option<ComponentContext>,
 }
 
-pub(crate) fn note(id: &str, change: impl FnOnce(&mut Seen)) {
+pub(crate) fn note(id: &str, change: impl FnOnce(&mut ComponentLog)) {
     let mut seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);
     change(seen.entry(id.to_owned()).or_default());
 }
 
-pub(crate) fn seen(id: &str) -> Seen {
+pub(crate) fn seen(id: &str) -> ComponentLog {
     let seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);
     seen.get(id).cloned().unwrap_or_default()
 }
 
 /// Counts or refuses the items it receives.
-pub(crate) struct Sink {
+pub(crate) struct TestSink {
     pub(crate) ctx: ComponentContext,
     pub(crate) refuse: bool,
     pub(crate) linger: Duration,
@@ -96,15 +96,15 @@ pub(crate) struct SinkArguments {
 }
 
 #[derive(syntax::Exports, Clone, Debug)]
-pub(crate) struct Input {
+pub(crate) struct SinkExports {
     /// The sink's input.
     #[attr]
     input: ConsumerHandle,
 }
 
-impl Component for Sink {
+impl Component for TestSink {
     type Arguments = SinkArguments;
-    type Exports = Input;
+    type Exports = SinkExports;
 
     fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         if arguments.broken {
@@ -121,8 +121,8 @@ impl Component for Sink {
         })
     }
 
-    fn exports(&self) -> Input {
-        Input {
+    fn exports(&self) -> SinkExports {
+        SinkExports {
             input: ConsumerHandle(self.ctx.input()),
         }
     }
@@ -144,7 +144,7 @@ impl Component for Sink {
     }
 }
 
-impl Consumer for Sink {
+impl Consumer for TestSink {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             if self.refuse {
@@ -157,7 +157,7 @@ impl Consumer for Sink {
 }
 
 /// References other components.
-pub(crate) struct Source {
+pub(crate) struct TestSource {
     pub(crate) ctx: ComponentContext,
 }
 
@@ -172,19 +172,19 @@ pub(crate) struct SourceArguments {
 }
 
 #[derive(syntax::Exports, Clone, Debug)]
-pub(crate) struct Nothing {}
+pub(crate) struct NoExports {}
 
-impl Component for Source {
+impl Component for TestSource {
     type Arguments = SourceArguments;
-    type Exports = Nothing;
+    type Exports = NoExports;
 
     fn build(_: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         note(ctx.id(), |seen| seen.built += 1);
         Ok(Self { ctx })
     }
 
-    fn exports(&self) -> Nothing {
-        Nothing {}
+    fn exports(&self) -> NoExports {
+        NoExports {}
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
@@ -196,7 +196,7 @@ impl Component for Source {
 }
 
 /// Fails to build if its file is missing.
-pub(crate) struct Reader {
+pub(crate) struct FileReader {
     ctx: ComponentContext,
 }
 
@@ -207,9 +207,9 @@ pub(crate) struct ReaderArguments {
     file: String,
 }
 
-impl Component for Reader {
+impl Component for FileReader {
     type Arguments = ReaderArguments;
-    type Exports = Nothing;
+    type Exports = NoExports;
 
     fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let text = std::fs::read_to_string(&arguments.file);
@@ -218,8 +218,8 @@ impl Component for Reader {
         Ok(Self { ctx })
     }
 
-    fn exports(&self) -> Nothing {
-        Nothing {}
+    fn exports(&self) -> NoExports {
+        NoExports {}
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
@@ -230,7 +230,7 @@ impl Component for Reader {
 }
 
 /// Exports a string that tests can change.
-pub(crate) struct Text {
+pub(crate) struct TextExporter {
     pub(crate) value: String,
 }
 
@@ -248,7 +248,7 @@ pub(crate) struct TextExports {
     pub(crate) value: String,
 }
 
-impl Component for Text {
+impl Component for TextExporter {
     type Arguments = TextArguments;
     type Exports = TextExports;
 
@@ -267,21 +267,21 @@ impl Component for Text {
 }
 
 /// An experimental component.
-pub(crate) struct Young;
+pub(crate) struct ExperimentalComponent;
 
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(crate) struct NoArguments {}
 
-impl Component for Young {
+impl Component for ExperimentalComponent {
     type Arguments = NoArguments;
-    type Exports = Nothing;
+    type Exports = NoExports;
 
     fn build(_: Self::Arguments, _: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self)
     }
 
-    fn exports(&self) -> Nothing {
-        Nothing {}
+    fn exports(&self) -> NoExports {
+        NoExports {}
     }
 }
 
@@ -329,16 +329,16 @@ pub(crate) async fn refused(engine: &Engine, text: &str) -> String {
 }
 
 /// Propagates export changes in an engine until it is dropped.
-pub(crate) struct Following(tokio::task::JoinHandle<()>);
+pub(crate) struct ExportPropagation(tokio::task::JoinHandle<()>);
 
-impl Following {
+impl ExportPropagation {
     pub(crate) fn of(engine: &Arc<Engine>) -> Self {
         let engine = engine.clone();
         Self(tokio::spawn(async move { engine.follow().await }))
     }
 }
 
-impl Drop for Following {
+impl Drop for ExportPropagation {
     fn drop(&mut self) {
         self.0.abort();
     }

@@ -13,7 +13,7 @@ use test_support::eventually;
 
 use crate::{
     parts::*,
-    server::{Asked, serve},
+    server::{ReceivedRequest, serve},
 };
 
 pub(crate) fn module(note: &str) -> String {
@@ -37,7 +37,7 @@ async fn http_module_is_polled() {
     let content = Arc::new(Mutex::new((200, module("one"))));
     let asked = Arc::new(AtomicU64::new(0));
     let (given, count) = (content.clone(), asked.clone());
-    let address = serve(move |asked: &Asked| {
+    let address = serve(move |asked: &ReceivedRequest| {
         count.fetch_add(1, Ordering::Relaxed);
         assert_eq!(asked.method, "PUT");
         assert_eq!(asked.path, "/modules/lib.alloy");
@@ -63,7 +63,7 @@ async fn http_module_is_polled() {
     );
     let engine = Arc::new(engine());
     load(&engine, &text).await;
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     let (id, import) = ("lib.pipe.h1/test.sink.s", "import.http.lib");
     assert_eq!(seen(id).notes, ["one"]);
     *content.lock().unwrap() = (503, "away".to_owned());

@@ -9,7 +9,7 @@ use std::{
 };
 
 /// A request that the server received.
-pub(crate) struct Asked {
+pub(crate) struct ReceivedRequest {
     pub(crate) method: String,
     pub(crate) path: String,
     /// Header lines, with lowercase names.
@@ -17,7 +17,7 @@ pub(crate) struct Asked {
     pub(crate) body: Vec<u8>,
 }
 
-impl Asked {
+impl ReceivedRequest {
     pub(crate) fn header(&self, name: &str) -> &str {
         let value = |line: &String| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim().len());
         let found = self.headers.iter().find(|line| value(line).is_some());
@@ -29,7 +29,9 @@ impl Asked {
 pub(crate) type Answer = (u16, Vec<(&'static str, String)>, Vec<u8>);
 
 /// Serves on loopback for as long as the test runs.
-pub(crate) fn serve(script: impl Fn(&Asked) -> Answer + Send + Sync + 'static) -> SocketAddr {
+pub(crate) fn serve(
+    script: impl Fn(&ReceivedRequest) -> Answer + Send + Sync + 'static,
+) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
     let (address, script) = (
         listener.local_addr().expect("it is bound"),
@@ -44,7 +46,7 @@ pub(crate) fn serve(script: impl Fn(&Asked) -> Answer + Send + Sync + 'static) -
     address
 }
 
-fn exchange(stream: &TcpStream, script: &impl Fn(&Asked) -> Answer) -> Option<()> {
+fn exchange(stream: &TcpStream, script: &impl Fn(&ReceivedRequest) -> Answer) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let mut line = || {
         let mut line = String::new();
@@ -62,7 +64,7 @@ fn exchange(stream: &TcpStream, script: &impl Fn(&Asked) -> Answer) -> Option<()
         let (name, value) = next.split_once(':')?;
         headers.push(format!("{}:{value}", name.to_ascii_lowercase()));
     }
-    let mut asked = Asked {
+    let mut asked = ReceivedRequest {
         method,
         path,
         headers,
@@ -115,7 +117,7 @@ pub(crate) fn serve_git(repository: PathBuf, authorization: &'static str) -> Soc
     })
 }
 
-fn upload_pack(repository: &Path, asked: &Asked, arguments: &[&str]) -> Vec<u8> {
+fn upload_pack(repository: &Path, asked: &ReceivedRequest, arguments: &[&str]) -> Vec<u8> {
     let mut child = Command::new("git")
         .args(["upload-pack", "--stateless-rpc"])
         .args(arguments)

@@ -11,14 +11,14 @@ use test_support::eventually;
 use crate::{
     parts::*,
     remote::becomes,
-    server::{Asked, serve},
+    server::{ReceivedRequest, serve},
 };
 
 #[tokio::test]
 async fn dependents_wait_for_remote_value_and_follow_it() {
     let answer = Arc::new(Mutex::new((200, " one\n")));
     let given = answer.clone();
-    let address = serve(move |asked: &Asked| {
+    let address = serve(move |asked: &ReceivedRequest| {
         let (status, text) = *given.lock().unwrap();
         (
             status,
@@ -37,7 +37,7 @@ async fn dependents_wait_for_remote_value_and_follow_it() {
     );
     let engine = Arc::new(engine());
     load(&engine, &text).await;
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     let (user, source) = ("test.sink.user1", "remote.http.v1");
     assert_eq!(seen(user).notes, ["one\n/a"]);
     *answer.lock().unwrap() = (503, "");
@@ -96,7 +96,7 @@ async fn s3_object_may_appear_after_startup() {
     let engine = Arc::new(engine());
     let text = format!("{late}\n{missing}\ntest.sink \"s3\" {{ note = remote.s3.late.content }}");
     load(&engine, &text).await;
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     eventually(async || seen("test.sink.s3").notes == ["", "one"]).await;
     let missing = "remote.s3.missing";
     becomes(&engine, missing, HealthState::Unhealthy, "404").await;
@@ -105,7 +105,7 @@ async fn s3_object_may_appear_after_startup() {
 
 #[tokio::test]
 async fn kubernetes_object_data_is_exported_by_key() {
-    let address = serve(|asked: &Asked| {
+    let address = serve(|asked: &ReceivedRequest| {
         let object = match asked.path.as_str() {
             "/api/v1/namespaces/apps/secrets/loki" => {
                 r#"{"kind":"Secret","metadata":{"name":"loki"},"data":{"user":"YWRhbQ==","key":"c2VzYW1l"}}"#
@@ -149,7 +149,7 @@ async fn kubernetes_object_data_is_exported_by_key() {
 
 #[tokio::test]
 async fn vault_requests_use_the_login_token() {
-    let address = serve(|asked: &Asked| {
+    let address = serve(|asked: &ReceivedRequest| {
         let body = String::from_utf8_lossy(&asked.body).into_owned();
         let (status, text) = match (asked.method.as_str(), asked.path.as_str()) {
             ("PUT", "/v1/sys/wrapping/unwrap") if asked.header("x-vault-token") == "wrapped" => {

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use jiff::Timestamp;
 use serde_json::json;
-use test_support::{ReceiverGateway, free_port, kubernetes::Api, loki::Loki};
+use test_support::{ReceiverGateway, free_port, kubernetes::MockApiServer, loki::Loki};
 
 const POD: &str = "/api/v1/namespaces/shop/pods/web";
 
@@ -28,7 +28,7 @@ async fn sources_resume_from_alloy_positions() {
     let folder = tempfile::tempdir().unwrap();
     let storage = folder.path().join("data");
     let (loki, address) = Loki::start().await;
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     api.begin(POD);
     for (milliseconds, line) in [(1000, "pod old"), (1200, "pod last"), (1201, "pod new")] {
         api.write(POD, at(milliseconds), line);

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 /// A container in the mock engine.
 #[derive(Clone, Default)]
-struct Container {
+struct MockContainer {
     /// The stream, time and text of each line.
     lines: Arc<Mutex<Vec<(u8, u64, String)>>>,
 }
@@ -34,7 +34,7 @@ fn time(seconds: u64) -> String {
 
 const DAY: u64 = 1_767_312_000;
 
-impl Container {
+impl MockContainer {
     fn print(&self, stream: u8, seconds: u64, line: &str) {
         self.lines
             .lock()
@@ -109,7 +109,7 @@ async fn each_line_of_a_container_is_read_once_across_kills() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let socket = folder.path().join("d.sock");
-    let container = Container::default();
+    let container = MockContainer::default();
     let mut tasks = JoinSet::new();
     container.listen(&socket, &mut tasks);
     let mut configuration = String::new();

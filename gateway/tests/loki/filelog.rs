@@ -10,7 +10,7 @@ use std::{
 
 use test_support::{
     ReceiverGateway, free_port,
-    loki::{Loki, Mood},
+    loki::{Loki, ResponseMode},
 };
 
 fn append(path: &Path, text: &str) {
@@ -183,7 +183,7 @@ async fn file_is_deleted_after_it_is_accepted() {
     let (loki, address) = Loki::start().await;
     let path = folder.path().join("once.log");
     append(&path, "one\ntwo");
-    loki.set(Mood::Down);
+    loki.set(ResponseMode::Down);
     let configuration = config(&address, &path, "delete_after_read = true", "x");
     let _gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
     for _ in 0..200 {
@@ -193,6 +193,6 @@ async fn file_is_deleted_after_it_is_accepted() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert!(!path.exists());
-    loki.set(Mood::Well);
+    loki.set(ResponseMode::Well);
     arrived(&loki, 2).await;
 }

@@ -10,7 +10,7 @@ use std::{
 
 use test_support::{
     ReceiverGateway, free_port,
-    loki::{Loki, Mood},
+    loki::{Loki, ResponseMode},
 };
 
 fn append(path: &Path, text: &str) {
@@ -110,7 +110,7 @@ async fn renamed_file_is_read_once_across_kills() {
         // An arbitrary part of these lines is read before the kill.
         write(700);
         if round == 1 {
-            loki.set(Mood::Down);
+            loki.set(ResponseMode::Down);
         }
         gateway.kill().await;
         write(50);
@@ -120,7 +120,7 @@ async fn renamed_file_is_read_once_across_kills() {
         until_taken(&gateway, write(100)).await;
         fs::rename(&path, folder.path().join(format!("app.log.b{round}"))).unwrap();
         until_taken(&gateway, write(100)).await;
-        loki.set(Mood::Well);
+        loki.set(ResponseMode::Well);
     }
     until_each_once(&loki, 4100).await;
     let labels = format!("{{filename=\"{}\", job=\"a\"}}", path.display());

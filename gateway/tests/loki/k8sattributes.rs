@@ -1,7 +1,7 @@
 //! Adding pod metadata to logs, with a mock API server.
 
 use serde_json::json;
-use test_support::{ReceiverGateway, free_port, kubernetes::Api, loki::Loki};
+use test_support::{ReceiverGateway, free_port, kubernetes::MockApiServer, loki::Loki};
 
 const PODS: &str = "/api/v1/pods";
 
@@ -40,7 +40,7 @@ discovery.kubernetes "pods" {
 async fn first_log_record_already_has_pod_metadata() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     let file = format!(
         "current-context: c\ncontexts: [{{name: c, context: {{cluster: k, user: u}}}}]\n\
          clusters: [{{name: k, cluster: {{server: 'http://{}'}}}}]\nusers: []\n",

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kafka::stand_in::Broker;
 use test_support::{
     ReceiverGateway, free_port,
-    loki::{Loki, Mood},
+    loki::{Loki, ResponseMode},
 };
 use tokio::time::{sleep, timeout};
 
@@ -69,14 +69,14 @@ async fn each_record_is_read_once_across_kills() {
 
     // Records in the WAL are not read again after a kill, even if their offset was not committed to
     // the group.
-    loki.set(Mood::Down);
+    loki.set(ResponseMode::Down);
     broker.write("events", 0, &["four"]);
     let taken = "corten_ledger_items_total{component=\"loki.source.kafka.in\",signal=\"logs\",tenant=\"\",\
                  outcome=\"accepted\",reason=\"\"} 4\n";
     assert!(gateway.says("/metrics", taken).await);
     gateway.kill().await;
     broker.write("events", 0, &["five"]);
-    loki.set(Mood::Well);
+    loki.set(ResponseMode::Well);
     let gateway = ReceiverGateway::start(folder.path(), &config, ports).await;
     loki.until_lines(5).await;
     assert_eq!(lines(&loki, 0), ["one", "two", "four", "five"]);

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use test_support::{
     ReceiverGateway, free_port,
-    kubernetes::{Api, Instead, gone},
+    kubernetes::{Instead, MockApiServer, gone},
     loki::Loki,
 };
 
@@ -26,7 +26,7 @@ fn configuration(source: &str, loki: &str) -> String {
     )
 }
 
-fn pods(api: &Api) -> String {
+fn pods(api: &MockApiServer) -> String {
     format!(
         r#"loki.source.kubernetes "in" {{
             client {{
@@ -67,9 +67,9 @@ async fn pod_lines_are_read_once_across_failures() {
     const IN: &str = "loki.source.kubernetes.in";
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let mut api = Api::start().await;
+    let mut api = MockApiServer::start().await;
     let mut expected = BTreeSet::new();
-    let mut write = |api: &Api, tenths: i64, line: &str| {
+    let mut write = |api: &MockApiServer, tenths: i64, line: &str| {
         api.write(POD, at(tenths), line);
         let time = at(tenths).as_nanosecond();
         expected.insert((i64::try_from(time).unwrap(), line.to_owned()));
@@ -165,7 +165,7 @@ async fn events_are_read_once_across_kills_and_expired_versions() {
     const IN: &str = "loki.source.kubernetes_events.in";
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     let say = |name: &str, second| api.set(EVENTS, name, Some(event(name, second, name)));
     say("a", 5);
     say("b", 3);
@@ -208,7 +208,7 @@ async fn events_are_read_once_across_kills_and_expired_versions() {
     until_taken(&gateway, IN, 6).await;
     // The version can also expire during a watch.
     say("f", 7);
-    api.say(EVENTS, |_| gone());
+    api.send_event(EVENTS, |_| gone());
     say("g", 8);
     until_taken(&gateway, IN, 8).await;
     loki.until_lines(8).await;
@@ -237,7 +237,7 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
     ];
     let folder = tempfile::tempdir().unwrap();
     let (_loki, address) = Loki::start().await;
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     api.set(EVENTS, "a", Some(event("a", 1, "a")));
     let theirs = EVENTS.replace("shop", "theirs");
     api.set(&theirs, "b", Some(event("b", 1, "b")));
@@ -293,7 +293,7 @@ async fn podlogs_resources_select_pods() {
     const IN: &str = "loki.source.podlogs.in";
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     for name in ["web", "db"] {
         let path = format!("/api/v1/namespaces/shop/pods/{name}");
         api.begin(&path);

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs::OpenOptions, io::Write, path::Path, time::D
 use http::Method;
 use test_support::{
     ReceiverGateway, free_port,
-    loki::{Loki, Mood},
+    loki::{Loki, ResponseMode},
 };
 use tokio::time::Instant;
 
@@ -115,7 +115,11 @@ async fn block_spans_pushes_reloads_and_kills() {
     };
     for round in 0..3 {
         // Blocks that Loki cannot accept yet also stay in the WAL.
-        loki.set(if round == 1 { Mood::Down } else { Mood::Well });
+        loki.set(if round == 1 {
+            ResponseMode::Down
+        } else {
+            ResponseMode::Well
+        });
         for line in [
             format!("START {round}"),
             "  at a".to_owned(),
@@ -130,7 +134,7 @@ async fn block_spans_pushes_reloads_and_kills() {
             }
         }
     }
-    loki.set(Mood::Well);
+    loki.set(ResponseMode::Well);
     let block = |round| format!("START {round}\n  at a\n  at b");
     let blocks: BTreeSet<String> = (0..3).map(block).collect();
     // A kill can leave lines of a delivered block unacknowledged, so they can arrive again

@@ -7,7 +7,7 @@ use std::{
 
 use axum::{Router, body::Body, extract::Request, http::Response};
 use serde_json::{Value, json};
-use test_support::{ReceiverGateway, free_port, kubernetes::Api, wait_until};
+use test_support::{ReceiverGateway, free_port, kubernetes::MockApiServer, wait_until};
 use tokio::task::JoinSet;
 
 const RESOURCES: &str = "/apis/monitoring.coreos.com/v1/prometheusrules";
@@ -77,7 +77,7 @@ async fn until(groups: &Groups, expected: &[&str]) {
 #[tokio::test]
 async fn rules_are_synced_and_unmanaged_groups_are_kept() {
     let folder = tempfile::tempdir().unwrap();
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     let kubeconfig = format!(
         "current-context: c\ncontexts: [{{name: c, context: {{cluster: k}}}}]\n\
          clusters: [{{name: k, cluster: {{server: 'http://{}'}}}}]\n",

@@ -2,7 +2,7 @@
 
 use test_support::{
     ReceiverGateway, free_address, free_port,
-    loki::{Loki, Mood},
+    loki::{Loki, ResponseMode},
 };
 use tokio::{
     io::AsyncWriteExt,
@@ -175,7 +175,7 @@ async fn tcp_messages_are_durable_and_survive_a_kill() {
     const COUNT: usize = 20_000;
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    loki.set(Mood::Down);
+    loki.set(ResponseMode::Down);
     let listeners = "listener {
         address = \"127.0.0.1:PORT\"
         labels = { way = \"tcp\" }
@@ -188,7 +188,7 @@ async fn tcp_messages_are_durable_and_survive_a_kill() {
     tcp.write_all(messages.as_bytes()).await.unwrap();
     until_taken(&gateway, COUNT).await;
     gateway.kill().await;
-    loki.set(Mood::Well);
+    loki.set(ResponseMode::Well);
     let _gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     loki.until_lines(COUNT).await;
     let lines = lines(&loki, r#"{severity="notice", way="tcp"}"#);

@@ -6,7 +6,7 @@ use http::StatusCode;
 use protos::loki::Writer;
 use test_support::{
     ReceiverGateway, free_port,
-    loki::{Loki, Mood},
+    loki::{Loki, ResponseMode},
 };
 
 const JSON: (&str, &str) = ("content-type", "application/json");
@@ -153,7 +153,7 @@ async fn lenient_input_is_accepted_and_invalid_stream_is_refused_alone() {
 async fn acknowledged_lines_survive_kills_and_outages_in_order() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    loki.set(Mood::Down);
+    loki.set(ResponseMode::Down);
     let configuration = config(&write(&address, "batch_size = \"4KiB\""));
     let ports = free_port();
     let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
@@ -167,7 +167,7 @@ async fn acknowledged_lines_survive_kills_and_outages_in_order() {
         gateway.kill().await;
         gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     }
-    loki.set(Mood::Well);
+    loki.set(ResponseMode::Well);
     loki.until_lines(600).await;
     assert!(loki.answered(503) > 0, "Loki should have been down");
     let arrived = loki.stream("", r#"{cluster="eu", job="a", via="corten"}"#);
@@ -191,7 +191,7 @@ async fn acknowledged_lines_survive_kills_and_outages_in_order() {
 async fn rejected_line_is_dead_lettered_alone() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    loki.set(Mood::Strict);
+    loki.set(ResponseMode::Strict);
     let gateway =
         ReceiverGateway::start(folder.path(), &config(&write(&address, "")), free_port()).await;
     let body = r#"{"streams":[{"stream":{"job":"a"},"values":[["1","one"],["2","poison"],["3","three"]]},
@@ -223,7 +223,7 @@ async fn rate_limited_lines_are_retried_unless_disabled() {
     let (patient, first) = Loki::start().await;
     let (hasty, second) = Loki::start().await;
     for loki in [&patient, &hasty] {
-        loki.set(Mood::Busy);
+        loki.set(ResponseMode::Busy);
     }
     let ends = write(&first, "") + &write(&second, "retry_on_http_429 = false");
     let gateway = ReceiverGateway::start(folder.path(), &config(&ends), free_port()).await;
@@ -233,8 +233,8 @@ async fn rate_limited_lines_are_retried_unless_disabled() {
     assert!(gateway.says("/metrics", "reason=\"rate_limited\"} 2").await);
     // The endpoints are independent, so this one may not have had a request yet.
     patient.until(|loki| loki.answered(429) > 0).await;
-    patient.set(Mood::Well);
-    hasty.set(Mood::Well);
+    patient.set(ResponseMode::Well);
+    hasty.set(ResponseMode::Well);
     patient.until_lines(2).await;
     assert!(patient.answered(429) > 0);
     assert_eq!((hasty.lines(), hasty.answered(429)), (0, 1));

@@ -10,7 +10,7 @@ use std::{
 
 use test_support::{
     ReceiverGateway, free_port,
-    pyroscope::{Arrived, Pyroscope},
+    pyroscope::{Pyroscope, ReceivedProfile},
 };
 
 /// Keeps a CPU busy until `stop` is set.
@@ -56,8 +56,8 @@ async fn process_samples_arrive_with_target_labels() {
         let is_there = |pyroscope: &Pyroscope| {
             let came = pyroscope.stream("", &labels);
             came.iter().any(|arrived| match arrived {
-                Arrived::Pushed(profile) => profile.names("pyroscope::ebpf::hum"),
-                Arrived::Ingested(..) => false,
+                ReceivedProfile::Pushed(profile) => profile.names("pyroscope::ebpf::hum"),
+                ReceivedProfile::Ingested(..) => false,
             })
         };
         pyroscope.until(is_there).await;

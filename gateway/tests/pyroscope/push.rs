@@ -8,7 +8,7 @@ use http_body_util::Full;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use test_support::{
     ReceiverGateway, free_port,
-    pyroscope::{Arrived, BAD, Mood, Profile, Pyroscope, gzip},
+    pyroscope::{BAD, PprofProfile, Pyroscope, ReceivedProfile, ResponseMode, gzip},
 };
 use tonic::{Code, Status};
 
@@ -61,7 +61,7 @@ fn config(endpoints: &str) -> String {
 fn request(labels: &[(&str, &str)], times: impl IntoIterator<Item = i64>) -> Vec<u8> {
     let mut request = Vec::new();
     for time in times {
-        let bytes = Profile::allocations(time, 1, 2).packed();
+        let bytes = PprofProfile::allocations(time, 1, 2).packed();
         let profile = protos::pyroscope::Profile {
             id: "",
             bytes: &bytes,
@@ -99,7 +99,7 @@ async fn pushed_profiles_reach_every_endpoint() {
         .await;
     assert_eq!(answer, (StatusCode::OK, String::new()));
 
-    let bytes = Profile::allocations(2, 3, 4).packed();
+    let bytes = PprofProfile::allocations(2, 3, 4).packed();
     let text = base64::engine::general_purpose::STANDARD.encode(&bytes);
     let json = format!(
         r#"{{"series": [
@@ -118,12 +118,15 @@ async fn pushed_profiles_reach_every_endpoint() {
 
     for (pyroscope, team, nobody) in [(&one, "team", ""), (&two, "own", "own")] {
         pyroscope.until(|pyroscope| pyroscope.count() >= 3).await;
-        let pushed = Arrived::Pushed(Profile::allocations(1, 1, 2));
+        let pushed = ReceivedProfile::Pushed(PprofProfile::allocations(1, 1, 2));
         assert_eq!(pyroscope.stream(team, SHOP), [pushed]);
         let json = pyroscope.stream(nobody, "cluster=eu,service_name=json");
-        assert_eq!(json, [Arrived::Pushed(Profile::allocations(2, 3, 4))]);
+        assert_eq!(
+            json,
+            [ReceivedProfile::Pushed(PprofProfile::allocations(2, 3, 4))]
+        );
         let folded = "folded{cluster=eu,region=us,service_name=folded}";
-        let ingested = Arrived::Ingested(
+        let ingested = ReceivedProfile::Ingested(
             "format=folded&sampleRate=99".to_owned(),
             "text/plain".to_owned(),
             b"main;work 7\n".to_vec(),
@@ -200,7 +203,7 @@ async fn push_api_supports_grpc() {
 async fn acknowledged_profiles_survive_kills_and_outages() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
-    pyroscope.set(Mood::Down);
+    pyroscope.set(ResponseMode::Down);
     let (configuration, ports) = (config(&endpoint(&address, "")), free_port());
     let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     for round in 0..3 {
@@ -219,7 +222,7 @@ async fn acknowledged_profiles_survive_kills_and_outages() {
     pyroscope
         .until(|pyroscope| pyroscope.answered(503) > 0)
         .await;
-    pyroscope.set(Mood::Well);
+    pyroscope.set(ResponseMode::Well);
     pyroscope
         .until(|pyroscope| pyroscope.times(SHOP).len() == 300 && pyroscope.names().len() == 4)
         .await;
@@ -228,7 +231,7 @@ async fn acknowledged_profiles_survive_kills_and_outages() {
         let name = format!("app.{round}{{cluster=eu,service_name=app.{round}}}");
         let expected = format!("jfr {round}").into_bytes();
         let found = pyroscope.stream("", &name);
-        let is_it = |arrived: &Arrived| matches!(arrived, Arrived::Ingested(_, _, body) if *body == expected);
+        let is_it = |arrived: &ReceivedProfile| matches!(arrived, ReceivedProfile::Ingested(_, _, body) if *body == expected);
         assert!(!found.is_empty() && found.iter().all(is_it), "{found:?}");
     }
 }
@@ -238,7 +241,7 @@ async fn acknowledged_profiles_survive_kills_and_outages() {
 async fn failing_profile_is_retried_until_others_succeed() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
-    pyroscope.set(Mood::Down);
+    pyroscope.set(ResponseMode::Down);
     let gateway =
         ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
     let ingest = async |body: Vec<u8>| {
@@ -249,7 +252,7 @@ async fn failing_profile_is_retried_until_others_succeed() {
     pyroscope
         .until(|pyroscope| pyroscope.answered(422) >= 2)
         .await;
-    pyroscope.set(Mood::Strict);
+    pyroscope.set(ResponseMode::Strict);
     pyroscope.until(|pyroscope| pyroscope.count() == 1).await;
 
     let outage = pyroscope.answered(422);
@@ -269,8 +272,8 @@ async fn failing_profile_is_retried_until_others_succeed() {
     assert!(letters.contains("cannot make a profile of it"), "{letters}");
     let arrived = pyroscope.stream("", "a{cluster=eu,service_name=a}");
     let bodies = arrived.into_iter().map(|arrived| match arrived {
-        Arrived::Ingested(.., body) => String::from_utf8(body).unwrap(),
-        Arrived::Pushed(_) => panic!("nothing was pushed"),
+        ReceivedProfile::Ingested(.., body) => String::from_utf8(body).unwrap(),
+        ReceivedProfile::Pushed(_) => panic!("nothing was pushed"),
     });
     let expected = (0..10).map(|number| number.to_string());
     assert!(bodies.eq(expected), "each profile must arrive once");
@@ -280,7 +283,7 @@ async fn failing_profile_is_retried_until_others_succeed() {
 async fn rejected_profile_is_dead_lettered_alone() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
-    pyroscope.set(Mood::Strict);
+    pyroscope.set(ResponseMode::Strict);
     let gateway =
         ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
     let answer = gateway
@@ -330,14 +333,14 @@ async fn rate_limited_profiles_are_retried_unless_disabled() {
     let (patient, first) = Pyroscope::start().await;
     let (hasty, second) = Pyroscope::start().await;
     for pyroscope in [&patient, &hasty] {
-        pyroscope.set(Mood::Busy);
+        pyroscope.set(ResponseMode::Busy);
     }
     let ends = endpoint(&first, "") + &endpoint(&second, "retry_on_http_429 = false");
     let gateway = ReceiverGateway::start(folder.path(), &config(&ends), free_port()).await;
     let answer = gateway.post(PUSH, &[PROTO], request(&CPU, [1, 2])).await;
     assert_eq!(answer.0, StatusCode::OK);
     assert!(gateway.says("/metrics", "reason=\"rate_limited\"} 2").await);
-    patient.set(Mood::Well);
+    patient.set(ResponseMode::Well);
     patient.until(|patient| patient.times(SHOP) == [1, 2]).await;
     assert!(patient.answered(429) > 0);
     assert_eq!((hasty.count(), hasty.answered(429)), (0, 2));
@@ -356,7 +359,7 @@ async fn invalid_profiles_are_refused_and_counted() {
         };
         protos::pyroscope::write(labels.iter().copied(), &profile)
     };
-    let good = Profile::allocations(1, 1, 1).packed();
+    let good = PprofProfile::allocations(1, 1, 1).packed();
     let names: Vec<String> = (0..300).map(|number| format!("l{number}")).collect();
     let many: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "x")).collect();
     let bomb = gzip(&vec![0; 100 << 20]);

@@ -14,7 +14,7 @@ use axum::{
 };
 use test_support::{
     ReceiverGateway, free_port,
-    pyroscope::{Arrived, Mood, Profile, Pyroscope},
+    pyroscope::{PprofProfile, Pyroscope, ReceivedProfile, ResponseMode},
 };
 
 /// A target whose allocations grow by ten with each scrape.
@@ -37,11 +37,11 @@ async fn answer(
     let profile = match kind.as_str() {
         "allocs" => {
             let look = looks.fetch_add(1, Ordering::Relaxed) + 1;
-            Profile::allocations(look, 1000 + 10 * look, 5000 + 100 * look)
+            PprofProfile::allocations(look, 1000 + 10 * look, 5000 + 100 * look)
         }
         "profile" => {
             assert_eq!(query.as_deref(), Some("seconds=1"));
-            Profile::allocations(1, 7, 8)
+            PprofProfile::allocations(1, 7, 8)
         }
         "goroutine" => return (StatusCode::OK, "goroutine profile: total 7\n").into_response(),
         _ => return StatusCode::NOT_FOUND.into_response(),
@@ -74,13 +74,13 @@ async fn scrapes_each_profile_type_and_sends_deltas_once() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     let target = target().await;
-    pyroscope.set(Mood::Down);
+    pyroscope.set(ResponseMode::Down);
     let gateway =
         ReceiverGateway::start(folder.path(), &config(&target, &address), free_port()).await;
     pyroscope
         .until(|pyroscope| pyroscope.answered(503) > 4)
         .await;
-    pyroscope.set(Mood::Well);
+    pyroscope.set(ResponseMode::Well);
     let of = |name: &str, delta: &str| {
         format!(
             "{delta}__name__={name},instance={target},otel.scope.name=corten/pyroscope.scrape,\
@@ -93,7 +93,7 @@ async fn scrapes_each_profile_type_and_sends_deltas_once() {
         .until(|pyroscope| pyroscope.times(&memory).len() >= 3)
         .await;
     for arrived in pyroscope.stream("", &memory) {
-        let Arrived::Pushed(profile) = arrived else {
+        let ReceivedProfile::Pushed(profile) = arrived else {
             panic!()
         };
         assert_eq!(
@@ -108,7 +108,7 @@ async fn scrapes_each_profile_type_and_sends_deltas_once() {
         times, expected,
         "all scrapes but the first, including those during the outage"
     );
-    let Some(Arrived::Pushed(profile)) = pyroscope.stream("", &cpu).pop() else {
+    let Some(ReceivedProfile::Pushed(profile)) = pyroscope.stream("", &cpu).pop() else {
         panic!("{:?}", pyroscope.names())
     };
     assert_eq!(profile.values(), [7, 8]);

@@ -10,7 +10,7 @@ use tonic_types::StatusExt;
 use crate::{
     bodies::{deep, element_bomb, request},
     clients::{call, call_raw, code, method, post},
-    gateway::{Gateway, Setup},
+    gateway::{Gateway, GatewaySetup},
 };
 
 #[tokio::test]
@@ -19,10 +19,10 @@ async fn malicious_bodies_are_refused_permanently() {
         "max_recv_msg_size = \"16MiB\"",
         "max_request_body_size = \"16MiB\"",
     );
-    let setup = Setup {
+    let setup = GatewaySetup {
         grpc: limits.0,
         http: limits.1,
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("hostile", setup).await;
     let honest = request(Signal::Traces, 10);
@@ -77,7 +77,7 @@ async fn malicious_bodies_are_refused_permanently() {
 
 #[tokio::test]
 async fn nesting_is_limited_to_what_decoders_support() {
-    let gateway = Gateway::start("nesting", Setup::default()).await;
+    let gateway = Gateway::start("nesting", GatewaySetup::default()).await;
     for (levels, expected) in [
         (40, Code::Ok),
         (60, Code::InvalidArgument),
@@ -90,7 +90,7 @@ async fn nesting_is_limited_to_what_decoders_support() {
 
 #[tokio::test]
 async fn exhausted_memory_is_a_retryable_error() {
-    let gateway = Gateway::start("memory", Setup::default()).await;
+    let gateway = Gateway::start("memory", GatewaySetup::default()).await;
     let free = gateway.memory.limit() - gateway.memory.used();
     let held = gateway.memory.reserve(free - 100).unwrap();
     let body = request(Signal::Logs, 100);
@@ -118,10 +118,10 @@ async fn exhausted_memory_is_a_retryable_error() {
 
 #[tokio::test]
 async fn request_larger_than_the_budget_is_refused_permanently() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         http: "max_request_body_size = \"16MiB\"",
         grpc: "max_recv_msg_size = \"16MiB\"",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("never_fits", setup).await;
     gateway.memory.set_limit(1 << 20);
@@ -147,12 +147,12 @@ async fn request_larger_than_the_budget_is_refused_permanently() {
 
 #[tokio::test]
 async fn refusals_before_decoding_are_counted() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         http: "auth = otelcol.auth.basic.counted.handler\ninclude_metadata = true\n\
                max_request_body_size = \"1MiB\"\nread_timeout = \"100ms\"",
         grpc: "include_metadata = true",
         components: "otelcol.auth.basic \"{name}\" {\nhtpasswd { inline = \"bob:sesame\" }\n}",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("counted", setup).await;
     let _log = gateway.open_log();
@@ -210,10 +210,10 @@ async fn debug_exporter_failure_does_not_fail_the_request() {
          output_paths = [\"{}\"]\n}}",
         path.display()
     );
-    let setup = Setup {
+    let setup = GatewaySetup {
         to: "otelcol.exporter.debug.{name}.input",
         components: &components,
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("console", setup).await;
     let _log = gateway.open_log();
@@ -241,9 +241,9 @@ async fn debug_exporter_failure_does_not_fail_the_request() {
 
 #[tokio::test]
 async fn signal_without_consumer_is_refused_as_in_the_collector() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         to: "",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("unrouted", setup).await;
     let _log = gateway.open_log();
@@ -268,14 +268,14 @@ async fn signal_without_consumer_is_refused_as_in_the_collector() {
 
 #[tokio::test]
 async fn batch_and_memory_limiter_apply_to_requests() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         to: "otelcol.processor.memory_limiter.{name}.input",
         components: "otelcol.processor.memory_limiter \"{name}\" {\n\
                      check_interval = \"1s\"\nlimit = \"10MiB\"\n\
                      output { logs = [otelcol.processor.batch.{name}.input] }\n}\n\
                      otelcol.processor.batch \"{name}\" {\n\
                      timeout = \"50ms\"\noutput { logs = [test.sink.{name}.input] }\n}",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("processors", setup).await;
     let body = request(Signal::Logs, 1);

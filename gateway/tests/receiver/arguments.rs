@@ -1,6 +1,6 @@
 //! Valid and invalid arguments of the receiver.
 
-use crate::gateway::{Gateway, Setup};
+use crate::gateway::{Gateway, GatewaySetup};
 
 #[tokio::test]
 async fn accepts_all_documented_arguments() {
@@ -22,18 +22,18 @@ async fn accepts_all_documented_arguments() {
         ["none", "basic", "normal"].map(|level| format!("debug_metrics {{ level = \"{level}\" }}"));
     let gateway = Gateway::start(
         "arguments",
-        Setup {
+        GatewaySetup {
             grpc,
             http,
             receiver,
-            ..Setup::default()
+            ..GatewaySetup::default()
         },
     )
     .await;
     for receiver in &levels {
-        let loaded = gateway.load(Setup {
+        let loaded = gateway.load(GatewaySetup {
             receiver,
-            ..Setup::default()
+            ..GatewaySetup::default()
         });
         assert_eq!(loaded.await, Ok(()), "{receiver}");
     }
@@ -42,7 +42,7 @@ async fn accepts_all_documented_arguments() {
 
 #[tokio::test]
 async fn rejects_invalid_arguments_with_a_reason() {
-    let gateway = Gateway::start("refused_arguments", Setup::default()).await;
+    let gateway = Gateway::start("refused_arguments", GatewaySetup::default()).await;
     let components =
         "otelcol.auth.headers \"{name}\" {\nheader {\nkey = \"a\"\nvalue = \"b\"\n}\n}";
     let auth = "auth = otelcol.auth.headers.refused_arguments.handler";
@@ -79,12 +79,12 @@ async fn rejects_invalid_arguments_with_a_reason() {
         ("", "endpiont = \"x\"", "", "unknown attribute"),
     ];
     for (grpc, http, receiver, expected) in cases {
-        let setup = Setup {
+        let setup = GatewaySetup {
             grpc,
             http,
             receiver,
             components,
-            ..Setup::default()
+            ..GatewaySetup::default()
         };
         let refused = gateway.load(setup).await.unwrap_err();
         assert!(
@@ -97,9 +97,9 @@ async fn rejects_invalid_arguments_with_a_reason() {
 #[tokio::test]
 async fn address_in_use_is_reported_as_unhealthy() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut gateway = Gateway::start("taken", Setup::default()).await;
+    let mut gateway = Gateway::start("taken", GatewaySetup::default()).await;
     gateway.http = taken.local_addr().unwrap();
-    gateway.load(Setup::default()).await.unwrap();
+    gateway.load(GatewaySetup::default()).await.unwrap();
     let message = gateway.unhealthy().await;
     let address = gateway.http.to_string();
     assert!(

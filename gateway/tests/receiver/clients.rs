@@ -16,13 +16,13 @@ use tonic::{Code, Status};
 
 /// An HTTP response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }
 
-impl Answer {
+impl HttpResponse {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(|value| value.to_str().unwrap())
     }
@@ -37,7 +37,7 @@ pub(crate) async fn post(
     path: &str,
     headers: Headers<'_>,
     body: impl Into<Bytes>,
-) -> Answer {
+) -> HttpResponse {
     let mut all = vec![("content-type", "application/x-protobuf")];
     all.retain(|(name, _)| !headers.iter().any(|(other, _)| other == name));
     all.extend_from_slice(headers);
@@ -51,7 +51,7 @@ pub(crate) async fn send(
     path: &str,
     headers: Headers<'_>,
     body: impl Into<Bytes>,
-) -> Answer {
+) -> HttpResponse {
     let stream = TcpStream::connect(address).await.unwrap();
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
@@ -60,7 +60,7 @@ pub(crate) async fn send(
     let request = request(method, path, headers, body.into());
     let (head, body) = sender.send_request(request).await.unwrap().into_parts();
     let body = body.collect().await.unwrap().to_bytes();
-    Answer {
+    HttpResponse {
         status: head.status,
         headers: head.headers,
         body,

@@ -13,15 +13,15 @@ use tokio::{
 use crate::{
     bodies::request,
     clients::{call, code, method, post},
-    gateway::{Gateway, Setup},
+    gateway::{Gateway, GatewaySetup},
 };
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads until the server closes the connection.
 async fn rest(stream: &mut TcpStream) -> Vec<u8> {
     let mut bytes = Vec::new();
-    match timeout(PATIENCE, stream.read_to_end(&mut bytes))
+    match timeout(WAIT_TIMEOUT, stream.read_to_end(&mut bytes))
         .await
         .expect("closed by the server")
     {
@@ -44,9 +44,9 @@ async fn silent_and_slow_clients_are_closed_and_others_served() {
         "read_header_timeout = \"100ms\"\nread_timeout = \"100ms\"\nidle_timeout = \"100ms\"";
     let gateway = Gateway::start(
         "slow",
-        Setup {
+        GatewaySetup {
             http,
-            ..Setup::default()
+            ..GatewaySetup::default()
         },
     )
     .await;
@@ -82,9 +82,9 @@ async fn silent_and_slow_clients_are_closed_and_others_served() {
 
 #[tokio::test]
 async fn disconnect_during_a_request_releases_its_memory() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         answer: "never",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("leaving", setup).await;
     let mut stream = TcpStream::connect(gateway.http).await.unwrap();
@@ -106,9 +106,9 @@ async fn connection_closes_after_one_request_without_keep_alive() {
     let http = "keep_alives_enabled = false";
     let gateway = Gateway::start(
         "keep_alive",
-        Setup {
+        GatewaySetup {
             http,
-            ..Setup::default()
+            ..GatewaySetup::default()
         },
     )
     .await;
@@ -126,9 +126,9 @@ async fn old_grpc_connections_get_goaway() {
                 max_connection_age_grace = \"1s\"\n} }";
     let gateway = Gateway::start(
         "age",
-        Setup {
+        GatewaySetup {
             grpc,
-            ..Setup::default()
+            ..GatewaySetup::default()
         },
     )
     .await;
@@ -151,7 +151,7 @@ async fn old_grpc_connections_get_goaway() {
         let mut bytes = vec![0; 4096];
         let mut have = 0;
         loop {
-            let read = timeout(PATIENCE, stream.read(&mut bytes[have..]))
+            let read = timeout(WAIT_TIMEOUT, stream.read(&mut bytes[have..]))
                 .await
                 .unwrap()
                 .unwrap();
@@ -183,9 +183,9 @@ async fn clients_that_ping_too_much_are_closed() {
     let grpc = "keepalive { enforcement_policy { min_time = \"1m\" } }";
     let gateway = Gateway::start(
         "pings",
-        Setup {
+        GatewaySetup {
             grpc,
-            ..Setup::default()
+            ..GatewaySetup::default()
         },
     )
     .await;
@@ -214,7 +214,7 @@ async fn clients_that_ping_too_much_are_closed() {
 
 #[tokio::test]
 async fn reload_refuses_no_connections() {
-    let gateway = Gateway::start("reload", Setup::default()).await;
+    let gateway = Gateway::start("reload", GatewaySetup::default()).await;
     let (http, body) = (gateway.http, request(Signal::Logs, 1));
     let client = tokio::spawn(async move {
         let mut sent = 0;
@@ -226,9 +226,9 @@ async fn reload_refuses_no_connections() {
     for n in 0..20 {
         let changed = format!("max_request_body_size = \"{}MiB\"", 10 + n);
         gateway
-            .load(Setup {
+            .load(GatewaySetup {
                 http: &changed,
-                ..Setup::default()
+                ..GatewaySetup::default()
             })
             .await
             .unwrap();
@@ -237,9 +237,9 @@ async fn reload_refuses_no_connections() {
     assert_eq!(client.await.unwrap(), 200);
     assert_eq!(gateway.arrived().len(), 200);
     // An invalid configuration changes nothing.
-    let wrong = Setup {
+    let wrong = GatewaySetup {
         http: "max_request_body_size = \"lots\"",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     assert!(gateway.load(wrong).await.is_err());
     assert!(sends(&gateway).await);
@@ -262,7 +262,7 @@ async fn post_patiently(address: SocketAddr, body: &[u8]) -> bool {
 
 #[tokio::test]
 async fn other_protocols_do_not_disturb_the_server() {
-    let gateway = Gateway::start("noise", Setup::default()).await;
+    let gateway = Gateway::start("noise", GatewaySetup::default()).await;
     for address in [gateway.grpc, gateway.http] {
         for noise in [
             &b"\x16\x03\x01\x02\0\x01\0\x01\xfc\x03\x03"[..],
@@ -299,9 +299,9 @@ async fn probe(stream: &mut TcpStream) -> String {
 
 #[tokio::test]
 async fn idle_connection_is_replaced_at_max_connections() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         http: "max_connections = 1",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("max_connections", setup).await;
     let connect = async || loop {
@@ -312,7 +312,7 @@ async fn idle_connection_is_replaced_at_max_connections() {
         sleep(Duration::from_millis(50)).await;
     };
     let mut first = connect().await;
-    let _second = timeout(10 * PATIENCE, connect())
+    let _second = timeout(10 * WAIT_TIMEOUT, connect())
         .await
         .expect("the idle connection is evicted");
     assert!(rest(&mut first).await.is_empty());
@@ -320,9 +320,9 @@ async fn idle_connection_is_replaced_at_max_connections() {
 
 #[tokio::test]
 async fn old_http1_connection_ends_with_a_response() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         http: "max_connection_age = \"500ms\"",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("http_age", setup).await;
     let mut stream = TcpStream::connect(gateway.http).await.unwrap();
@@ -339,7 +339,7 @@ async fn old_http1_connection_ends_with_a_response() {
             sleep(Duration::from_millis(50)).await;
         }
     };
-    timeout(10 * PATIENCE, aged)
+    timeout(10 * WAIT_TIMEOUT, aged)
         .await
         .expect("the connection reaches its age");
     assert!(rest(&mut stream).await.is_empty());

@@ -36,7 +36,7 @@ static TABLE: &[Definition] = &[
     Definition::component::<batch::Component>("otelcol.processor.batch", STABLE),
     Definition::component::<memory_limiter::Component>("otelcol.processor.memory_limiter", STABLE),
     Definition::component::<otlp::Component>("otelcol.receiver.otlp", STABLE),
-    Definition::component::<Sink>("test.sink", STABLE),
+    Definition::component::<TestSink>("test.sink", STABLE),
 ];
 
 /// A running gateway. Its sink is `test.sink.<name>`, so tests in one process do not interfere.
@@ -51,7 +51,7 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     /// Runs a receiver with these `grpc` and `http` blocks, further components, and a sink.
-    pub(crate) async fn start(name: &'static str, setup: Setup<'_>) -> Self {
+    pub(crate) async fn start(name: &'static str, setup: GatewaySetup<'_>) -> Self {
         let memory = MemoryBudget::new(256 << 20);
         let services = Services::new(memory.clone(), Logs::start());
         let engine = Engine::new(TABLE, STABLE, services.clone());
@@ -73,8 +73,8 @@ impl Gateway {
     }
 
     /// Reloads with another configuration on the same ports.
-    pub(crate) async fn load(&self, setup: Setup<'_>) -> Result<(), String> {
-        let Setup {
+    pub(crate) async fn load(&self, setup: GatewaySetup<'_>) -> Result<(), String> {
+        let GatewaySetup {
             grpc,
             http,
             receiver,
@@ -158,7 +158,7 @@ impl Gateway {
 
 /// The parts of a configuration that tests vary.
 #[derive(Clone, Copy)]
-pub(crate) struct Setup<'a> {
+pub(crate) struct GatewaySetup<'a> {
     pub(crate) grpc: &'a str,
     pub(crate) http: &'a str,
     pub(crate) receiver: &'a str,
@@ -167,7 +167,7 @@ pub(crate) struct Setup<'a> {
     pub(crate) to: &'a str,
 }
 
-impl Default for Setup<'_> {
+impl Default for GatewaySetup<'_> {
     fn default() -> Self {
         let to = "test.sink.{name}.input";
         Self {
@@ -199,12 +199,12 @@ pub(crate) struct Exports {
     input: ConsumerHandle,
 }
 
-pub(crate) struct Sink {
+pub(crate) struct TestSink {
     ctx: ComponentContext,
     answer: String,
 }
 
-impl Component for Sink {
+impl Component for TestSink {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -226,7 +226,7 @@ impl Component for Sink {
     }
 }
 
-impl Consumer for Sink {
+impl Consumer for TestSink {
     fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
         // A delivered batch no longer counts as in flight.
         batch.context.reservation = None;

@@ -14,12 +14,12 @@ use tonic_types::StatusExt;
 use crate::{
     bodies::request,
     clients::{Headers, call, call_raw, code, exchange, method},
-    gateway::{Gateway, Setup},
+    gateway::{Gateway, GatewaySetup},
 };
 
 #[tokio::test]
 async fn every_signal_goes_to_its_output() {
-    let gateway = Gateway::start("grpc_signals", Setup::default()).await;
+    let gateway = Gateway::start("grpc_signals", GatewaySetup::default()).await;
     for signal in Signal::ALL {
         let body = request(signal, 3);
         assert_eq!(
@@ -40,7 +40,7 @@ async fn every_signal_goes_to_its_output() {
 
 #[tokio::test]
 async fn compressed_frame_is_forwarded_unchanged() {
-    let gateway = Gateway::start("grpc_frames", Setup::default()).await;
+    let gateway = Gateway::start("grpc_frames", GatewaySetup::default()).await;
     let body = request(Signal::Traces, 100);
     for codec in Codec::ALL {
         let Some(encoding) = codec.grpc_encoding() else {
@@ -80,9 +80,9 @@ async fn refusals_use_the_otlp_status_codes() {
     ] {
         let gateway = Gateway::start(
             "grpc_refusals",
-            Setup {
+            GatewaySetup {
                 answer,
-                ..Setup::default()
+                ..GatewaySetup::default()
             },
         )
         .await;
@@ -117,9 +117,9 @@ async fn refusals_use_the_otlp_status_codes() {
 
 #[tokio::test]
 async fn partial_success_is_reported() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         answer: "partial",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("grpc_partial", setup).await;
     let result = call(
@@ -136,7 +136,7 @@ async fn partial_success_is_reported() {
 
 #[tokio::test]
 async fn empty_request_succeeds() {
-    let gateway = Gateway::start("grpc_empty", Setup::default()).await;
+    let gateway = Gateway::start("grpc_empty", GatewaySetup::default()).await;
     for body in [Vec::new(), request(Signal::Logs, 0)] {
         assert_eq!(
             code(&call(gateway.grpc, Signal::Logs, &[], false, body).await),
@@ -148,7 +148,7 @@ async fn empty_request_succeeds() {
 
 #[tokio::test]
 async fn malformed_calls_get_specific_errors() {
-    let gateway = Gateway::start("grpc_calls", Setup::default()).await;
+    let gateway = Gateway::start("grpc_calls", GatewaySetup::default()).await;
     let logs = method(Signal::Logs);
     let message = |bytes: &'static [u8], compressed| {
         frame(&Message {
@@ -236,9 +236,9 @@ async fn malformed_calls_get_specific_errors() {
 
 #[tokio::test]
 async fn grpc_timeout_is_honoured() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         answer: "never",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("grpc_deadline", setup).await;
     let headers = [("grpc-timeout", "30m")];

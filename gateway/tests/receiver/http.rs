@@ -8,14 +8,14 @@ use protos::{Signal, response::PartialSuccess, status::Status};
 use crate::{
     bodies::{JSON_LOGS, request},
     clients::{Headers, post, send},
-    gateway::{Gateway, Setup},
+    gateway::{Gateway, GatewaySetup},
 };
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 
 #[tokio::test]
 async fn routes_each_signal_and_keeps_its_compression() {
-    let gateway = Gateway::start("http_signals", Setup::default()).await;
+    let gateway = Gateway::start("http_signals", GatewaySetup::default()).await;
     for (signal, path) in [
         (Signal::Logs, "/v1/logs"),
         (Signal::Metrics, "/v1/metrics"),
@@ -49,7 +49,7 @@ async fn routes_each_signal_and_keeps_its_compression() {
 
 #[tokio::test]
 async fn json_is_forwarded_as_protobuf_and_answered_in_json() {
-    let gateway = Gateway::start("http_json", Setup::default()).await;
+    let gateway = Gateway::start("http_json", GatewaySetup::default()).await;
     let packed = Codec::Gzip.compress(JSON_LOGS.as_bytes());
     for (headers, body) in [
         (&[JSON][..], Bytes::from_static(JSON_LOGS.as_bytes())),
@@ -95,7 +95,7 @@ fn with_a_valid_span(span: &[u8]) -> Bytes {
 
 #[tokio::test]
 async fn invalid_spans_are_rejected_as_partial_success() {
-    let gateway = Gateway::start("http_invalid", Setup::default()).await;
+    let gateway = Gateway::start("http_invalid", GatewaySetup::default()).await;
     let trace = [&[0x0a, 16][..], &[7; 16]].concat();
     for (span, words) in [
         (&b""[..], "no trace id"),
@@ -140,7 +140,7 @@ async fn invalid_spans_are_rejected_as_partial_success() {
 /// C clients send arbitrary bytes in strings, and the Collector accepts them.
 #[tokio::test]
 async fn invalid_utf8_is_accepted() {
-    let gateway = Gateway::start("http_text", Setup::default()).await;
+    let gateway = Gateway::start("http_text", GatewaySetup::default()).await;
     // A log record with an invalid byte in its severity text.
     let body = b"\x0a\x09\x12\x07\x12\x05\x1a\x03a\xffb".to_vec();
     let answer = post(gateway.http, "/v1/logs", &[], body).await;
@@ -161,9 +161,9 @@ async fn refusals_use_the_otlp_status_codes() {
     ] {
         let gateway = Gateway::start(
             "http_refusals",
-            Setup {
+            GatewaySetup {
                 answer,
-                ..Setup::default()
+                ..GatewaySetup::default()
             },
         )
         .await;
@@ -195,9 +195,9 @@ async fn refusals_use_the_otlp_status_codes() {
 
 #[tokio::test]
 async fn partial_success_is_reported() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         answer: "partial",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("http_partial", setup).await;
     let expected = PartialSuccess {
@@ -216,7 +216,7 @@ async fn partial_success_is_reported() {
 
 #[tokio::test]
 async fn malformed_requests_get_specific_errors() {
-    let gateway = Gateway::start("http_requests", Setup::default()).await;
+    let gateway = Gateway::start("http_requests", GatewaySetup::default()).await;
     let logs = "/v1/logs";
     let protobuf = ("content-type", "application/x-protobuf");
     let cases: [(Method, &str, Headers<'_>, u16); 9] = [
@@ -267,9 +267,9 @@ async fn paths_and_encodings_are_as_configured() {
     let http = "logs_url_path = \"otlp/logs\"\ncompression_algorithms = [\"\", \"zstd\"]";
     let gateway = Gateway::start(
         "http_configured",
-        Setup {
+        GatewaySetup {
             http,
-            ..Setup::default()
+            ..GatewaySetup::default()
         },
     )
     .await;
@@ -298,10 +298,10 @@ async fn write_timeout_returns_a_retryable_error() {
     let (http, answer) = ("write_timeout = \"30ms\"", "never");
     let gateway = Gateway::start(
         "http_late",
-        Setup {
+        GatewaySetup {
             http,
             answer,
-            ..Setup::default()
+            ..GatewaySetup::default()
         },
     )
     .await;
@@ -316,9 +316,9 @@ async fn cors_allows_only_configured_origins() {
     let http = "cors {\nallowed_origins = [\"https://*.example\"]\nmax_age = 600\n}";
     let gateway = Gateway::start(
         "http_cors",
-        Setup {
+        GatewaySetup {
             http,
-            ..Setup::default()
+            ..GatewaySetup::default()
         },
     )
     .await;

@@ -24,10 +24,10 @@ use tokio::{
 use crate::{
     bodies::request,
     clients::method,
-    gateway::{Gateway, Setup},
+    gateway::{Gateway, GatewaySetup},
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 const PINGS: &str = "keepalive { server_parameters {\ntime = \"50ms\"\ntimeout = \"1s\"\n} }";
 
@@ -51,7 +51,7 @@ async fn begin(client: &SendRequest<Bytes>, bytes: Bytes) -> (ResponseFuture, Se
 
 async fn export(client: &SendRequest<Bytes>, message: Bytes) {
     let response = begin(client, message).await.0;
-    let mut body = timeout(PATIENCE, response)
+    let mut body = timeout(WAIT_TIMEOUT, response)
         .await
         .unwrap()
         .unwrap()
@@ -70,7 +70,7 @@ async fn mute(gateway: &Gateway) -> TcpStream {
 
 #[tokio::test]
 async fn messages_of_all_sizes_survive_flow_control() {
-    let gateway = Gateway::start("http2_sizes", Setup::default()).await;
+    let gateway = Gateway::start("http2_sizes", GatewaySetup::default()).await;
     let client = connect(&gateway).await;
     // Concatenated requests are a valid request.
     let one = request(Signal::Logs, 10);
@@ -95,9 +95,9 @@ async fn messages_of_all_sizes_survive_flow_control() {
 
 #[tokio::test]
 async fn cancelled_call_releases_its_memory() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         answer: "never",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("http2_reset", setup).await;
     let client = connect(&gateway).await;
@@ -112,15 +112,15 @@ async fn cancelled_call_releases_its_memory() {
 
 #[tokio::test]
 async fn idle_clients_stay_connected_only_if_they_answer_pings() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         grpc: PINGS,
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("http2_pings", setup).await;
     let client = connect(&gateway).await;
     for _ in 0..2 {
         let (mut stream, mut heard) = (mute(&gateway).await, Vec::new());
-        let closed = timeout(PATIENCE, stream.read_to_end(&mut heard)).await;
+        let closed = timeout(WAIT_TIMEOUT, stream.read_to_end(&mut heard)).await;
         closed.unwrap().unwrap();
         let is_ping = |header: &&[u8]| *header == b"\0\0\x08\x06\0\0\0\0\0";
         assert_eq!(heard.windows(9).filter(is_ping).count(), 1);
@@ -132,9 +132,9 @@ async fn idle_clients_stay_connected_only_if_they_answer_pings() {
 
 #[tokio::test]
 async fn slow_frame_does_not_cause_a_ping_timeout() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         grpc: PINGS,
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("http2_slow_frame", setup).await;
     let mut stream = mute(&gateway).await;
@@ -151,16 +151,16 @@ async fn slow_frame_does_not_cause_a_ping_timeout() {
         .unwrap();
     let mut heard = Vec::new();
     while !heard.windows(8).any(|bytes| bytes == b"is alive") {
-        let read = timeout(PATIENCE, stream.read_buf(&mut heard)).await;
+        let read = timeout(WAIT_TIMEOUT, stream.read_buf(&mut heard)).await;
         assert_ne!(read.unwrap().unwrap(), 0);
     }
 }
 
 #[tokio::test]
 async fn idle_timeout_applies_to_new_connections() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         grpc: "keepalive { server_parameters { max_connection_idle = \"100ms\" } }",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("http2_idle", setup).await;
     let stream = TcpStream::connect(gateway.grpc).await.unwrap();

@@ -7,7 +7,7 @@ use tonic::Code;
 use crate::{
     bodies::request,
     clients::{call, code, post},
-    gateway::{Gateway, Setup},
+    gateway::{Gateway, GatewaySetup},
 };
 
 const BASIC: &str = "otelcol.auth.basic \"{name}\" {\nhtpasswd { inline = \"bob:sesame\" }\n}";
@@ -29,11 +29,11 @@ async fn requires_valid_credentials() {
         let (grpc, http) = (&*auth, &*auth);
         let gateway = Gateway::start(
             name,
-            Setup {
+            GatewaySetup {
                 grpc,
                 http,
                 components,
-                ..Setup::default()
+                ..GatewaySetup::default()
             },
         )
         .await;
@@ -89,11 +89,11 @@ async fn tenant_header_is_used_only_where_configured() {
         ("", own, "team-b", 0),
         (trusting, own, "team-b", 1),
     ] {
-        let setup = Setup {
+        let setup = GatewaySetup {
             grpc: include,
             http: include,
             receiver,
-            ..Setup::default()
+            ..GatewaySetup::default()
         };
         let gateway = Gateway::start("tenants", setup).await;
         let body = request(Signal::Logs, 1);
@@ -122,9 +122,9 @@ async fn an_invalid_tenant_is_refused() {
     let receiver = "tenant { }";
     let gateway = Gateway::start(
         "tenant_names",
-        Setup {
+        GatewaySetup {
             receiver,
-            ..Setup::default()
+            ..GatewaySetup::default()
         },
     )
     .await;
@@ -163,11 +163,11 @@ async fn login_determines_the_tenant() {
             "otelcol.auth.basic \"logins\" {{\n{arguments}\n\
              htpasswd {{ inline = \"bob:sesame\\nedge:sesame\" }}\n}}"
         );
-        let setup = Setup {
+        let setup = GatewaySetup {
             grpc: auth,
             http: auth,
             components: &components,
-            ..Setup::default()
+            ..GatewaySetup::default()
         };
         let gateway = Gateway::start("logins", setup).await;
         let (headers, body) = (
@@ -196,10 +196,10 @@ async fn login_determines_the_tenant() {
 
 #[tokio::test]
 async fn single_shared_login_is_not_a_tenant() {
-    let setup = Setup {
+    let setup = GatewaySetup {
         http: "auth = otelcol.auth.basic.shared.handler\ninclude_metadata = true",
         components: "otelcol.auth.basic \"shared\" {\nusername = \"bob\"\npassword = \"sesame\"\n}",
-        ..Setup::default()
+        ..GatewaySetup::default()
     };
     let gateway = Gateway::start("shared_login", setup).await;
     let headers = [("authorization", "Basic Ym9iOnNlc2FtZQ==")];

@@ -15,12 +15,12 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use crate::{
     bodies::request,
     clients::{call_over, method},
-    gateway::{Gateway, Setup},
+    gateway::{Gateway, GatewaySetup},
 };
 
-struct Authority(CertifiedIssuer<'static, KeyPair>);
+struct TestAuthority(CertifiedIssuer<'static, KeyPair>);
 
-impl Authority {
+impl TestAuthority {
     fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -43,7 +43,7 @@ impl Authority {
 }
 
 /// Builds client TLS settings that trust `ca` and optionally present a certificate.
-fn client(ca: &Authority, identity: Option<(String, String)>) -> ClientTls {
+fn client(ca: &TestAuthority, identity: Option<(String, String)>) -> ClientTls {
     let (certificate, key) = identity.unzip();
     let settings = Settings {
         ca: Some(Pem::Text(ca.pem())),
@@ -80,7 +80,7 @@ async fn sends(address: SocketAddr, tls: &ClientTls) -> bool {
 
 #[tokio::test]
 async fn server_and_client_certificates_are_verified() {
-    let (ours, others) = (Arc::new(Authority::new()), Authority::new());
+    let (ours, others) = (Arc::new(TestAuthority::new()), TestAuthority::new());
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (certificate, key) = ours.issue("localhost");
@@ -96,9 +96,9 @@ async fn server_and_client_certificates_are_verified() {
     let grpc = format!("tls {{\n{tls}\n}}");
     let gateway = Gateway::start(
         "tls",
-        Setup {
+        GatewaySetup {
             grpc: &grpc,
-            ..Setup::default()
+            ..GatewaySetup::default()
         },
     )
     .await;
@@ -117,9 +117,9 @@ async fn server_and_client_certificates_are_verified() {
 
     let mutual = format!("tls {{\n{tls}\nclient_ca_file = \"{}\"\n}}", path("ca"));
     gateway
-        .load(Setup {
+        .load(GatewaySetup {
             grpc: &mutual,
-            ..Setup::default()
+            ..GatewaySetup::default()
         })
         .await
         .unwrap();
@@ -137,7 +137,7 @@ async fn server_and_client_certificates_are_verified() {
 
 #[tokio::test]
 async fn invalid_tls_settings_are_rejected_with_a_reason() {
-    let gateway = Gateway::start("tls_errors", Setup::default()).await;
+    let gateway = Gateway::start("tls_errors", GatewaySetup::default()).await;
     for (block, expected) in [
         (
             "cert_file = \"/nowhere\"\nkey_file = \"/nowhere\"",
@@ -150,9 +150,9 @@ async fn invalid_tls_settings_are_rejected_with_a_reason() {
     ] {
         let grpc = format!("tls {{\n{block}\n}}");
         let refused = gateway
-            .load(Setup {
+            .load(GatewaySetup {
                 grpc: &grpc,
-                ..Setup::default()
+                ..GatewaySetup::default()
             })
             .await
             .unwrap_err();

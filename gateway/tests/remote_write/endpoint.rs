@@ -24,7 +24,7 @@ use tokio::{net::TcpListener, task::JoinHandle};
 
 /// A scripted response.
 #[derive(Clone, Debug)]
-pub(crate) struct Answer {
+pub(crate) struct ScriptedResponse {
     pub(crate) status: u16,
     pub(crate) body: &'static str,
     pub(crate) headers: Vec<(&'static str, String)>,
@@ -32,7 +32,7 @@ pub(crate) struct Answer {
     pub(crate) keeps: bool,
 }
 
-impl Answer {
+impl ScriptedResponse {
     pub(crate) fn status(status: u16) -> Self {
         Self {
             status,
@@ -45,14 +45,14 @@ impl Answer {
 
 /// A sample, histogram or exemplar that arrived.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Arrived {
+pub(crate) struct ReceivedItem {
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) timestamp: i64,
-    pub(crate) what: What,
+    pub(crate) what: ItemValue,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum What {
+pub(crate) enum ItemValue {
     Sample {
         bits: u64,
         start: i64,
@@ -66,25 +66,25 @@ pub(crate) enum What {
 
 /// A decoded request.
 #[derive(Clone, Debug)]
-pub(crate) struct Taken {
+pub(crate) struct DecodedRequest {
     pub(crate) headers: HeaderMap,
     pub(crate) is_v2: bool,
-    pub(crate) arrived: Vec<Arrived>,
+    pub(crate) arrived: Vec<ReceivedItem>,
     /// The type and help text of each metric family.
     pub(crate) metadata: BTreeMap<String, (i32, String)>,
 }
 
-type Judge = Box<dyn Fn(&Taken) -> Answer + Send>;
+type Judge = Box<dyn Fn(&DecodedRequest) -> ScriptedResponse + Send>;
 
 #[derive(Default)]
-struct Shared {
+struct EndpointState {
     /// The next responses. After these, all requests succeed.
-    script: Mutex<VecDeque<Answer>>,
+    script: Mutex<VecDeque<ScriptedResponse>>,
     /// An optional function that decides all responses.
     judge: Mutex<Option<Judge>>,
-    taken: Mutex<Vec<Taken>>,
+    taken: Mutex<Vec<DecodedRequest>>,
     /// All requests, including rejected ones.
-    seen: Mutex<Vec<Taken>>,
+    seen: Mutex<Vec<DecodedRequest>>,
     delay: Mutex<Duration>,
     under_way: Mutex<(usize, usize)>,
     knows_v2: Mutex<bool>,
@@ -93,13 +93,13 @@ struct Shared {
 }
 
 /// A running endpoint.
-pub(crate) struct Endpoint {
+pub(crate) struct MockEndpoint {
     pub(crate) address: SocketAddr,
-    shared: Arc<Shared>,
+    shared: Arc<EndpointState>,
     serving: JoinHandle<()>,
 }
 
-impl Drop for Endpoint {
+impl Drop for MockEndpoint {
     fn drop(&mut self) {
         self.serving.abort();
         let faults = self.shared.faults.lock().unwrap();
@@ -109,7 +109,7 @@ impl Drop for Endpoint {
     }
 }
 
-impl Endpoint {
+impl MockEndpoint {
     pub(crate) async fn start() -> Self {
         Self::at("127.0.0.1:0".parse().unwrap()).await
     }
@@ -117,7 +117,7 @@ impl Endpoint {
     pub(crate) async fn at(address: SocketAddr) -> Self {
         let listener = TcpListener::bind(address).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(EndpointState::default());
         *shared.knows_v2.lock().unwrap() = true;
         let router = Router::new().fallback(take).with_state(shared.clone());
         let serving = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
@@ -139,12 +139,15 @@ impl Endpoint {
     }
 
     /// Sets the next responses.
-    pub(crate) fn answer(&self, answers: impl IntoIterator<Item = Answer>) {
+    pub(crate) fn answer(&self, answers: impl IntoIterator<Item = ScriptedResponse>) {
         self.shared.script.lock().unwrap().extend(answers);
     }
 
     /// Sets the function that decides all further responses.
-    pub(crate) fn judge(&self, judge: impl Fn(&Taken) -> Answer + Send + 'static) {
+    pub(crate) fn judge(
+        &self,
+        judge: impl Fn(&DecodedRequest) -> ScriptedResponse + Send + 'static,
+    ) {
         *self.shared.judge.lock().unwrap() = Some(Box::new(judge));
     }
 
@@ -153,11 +156,11 @@ impl Endpoint {
         *self.shared.delay.lock().unwrap() = delay;
     }
 
-    pub(crate) fn taken(&self) -> Vec<Taken> {
+    pub(crate) fn taken(&self) -> Vec<DecodedRequest> {
         self.shared.taken.lock().unwrap().clone()
     }
 
-    pub(crate) fn seen(&self) -> Vec<Taken> {
+    pub(crate) fn seen(&self) -> Vec<DecodedRequest> {
         self.shared.seen.lock().unwrap().clone()
     }
 
@@ -166,13 +169,13 @@ impl Endpoint {
         self.shared.under_way.lock().unwrap().1
     }
 
-    pub(crate) fn arrived(&self) -> Vec<Arrived> {
+    pub(crate) fn arrived(&self) -> Vec<ReceivedItem> {
         let taken = self.taken().into_iter();
         taken.flat_map(|taken| taken.arrived).collect()
     }
 
     /// Waits for exactly this many samples, histograms and exemplars.
-    pub(crate) async fn until(&self, count: usize) -> Vec<Arrived> {
+    pub(crate) async fn until(&self, count: usize) -> Vec<ReceivedItem> {
         wait_until(async || self.arrived().len() >= count).await;
         let arrived = self.arrived();
         assert_eq!(arrived.len(), count, "{arrived:?}");
@@ -180,7 +183,11 @@ impl Endpoint {
     }
 }
 
-async fn take(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Bytes) -> Response {
+async fn take(
+    State(shared): State<Arc<EndpointState>>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
     let knows_v2 = *shared.knows_v2.lock().unwrap();
     let content_type = headers["content-type"].to_str().unwrap().to_owned();
     if content_type.contains("v2.Request") && !knows_v2 {
@@ -211,13 +218,15 @@ async fn take(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Bytes
             .as_ref()
             .map(|judge| judge(&taken))
     };
-    let answer = scripted.or_else(judged).unwrap_or_else(|| Answer {
-        keeps: true,
-        ..Answer::status(204)
-    });
+    let answer = scripted
+        .or_else(judged)
+        .unwrap_or_else(|| ScriptedResponse {
+            keeps: true,
+            ..ScriptedResponse::status(204)
+        });
     let mut response = (StatusCode::from_u16(answer.status).unwrap(), answer.body).into_response();
     if answer.keeps {
-        let counts = |is: fn(&What) -> bool| {
+        let counts = |is: fn(&ItemValue) -> bool| {
             let of = taken.arrived.iter().filter(|arrived| is(&arrived.what));
             of.count().to_string()
         };
@@ -225,15 +234,15 @@ async fn take(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Bytes
             for (name, count) in [
                 (
                     "samples",
-                    counts(|what| matches!(what, What::Sample { .. })),
+                    counts(|what| matches!(what, ItemValue::Sample { .. })),
                 ),
                 (
                     "histograms",
-                    counts(|what| matches!(what, What::Histogram(_))),
+                    counts(|what| matches!(what, ItemValue::Histogram(_))),
                 ),
                 (
                     "exemplars",
-                    counts(|what| matches!(what, What::Exemplar { .. })),
+                    counts(|what| matches!(what, ItemValue::Exemplar { .. })),
                 ),
             ] {
                 let name = format!("x-prometheus-remote-write-{name}-written");
@@ -250,12 +259,12 @@ async fn take(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Bytes
 }
 
 /// Stores a request, and checks that each series is still in order.
-fn keep(shared: &Shared, taken: Taken) {
+fn keep(shared: &EndpointState, taken: DecodedRequest) {
     let mut all = shared.taken.lock().unwrap();
     all.push(taken);
     let mut last: HashMap<_, i64> = HashMap::new();
     let arrived = all.iter().flat_map(|taken| &taken.arrived);
-    for sample in arrived.filter(|arrived| !matches!(arrived.what, What::Exemplar { .. })) {
+    for sample in arrived.filter(|arrived| !matches!(arrived.what, ItemValue::Exemplar { .. })) {
         let before = last.insert(sample.labels.clone(), sample.timestamp);
         if before.is_some_and(|before| before > sample.timestamp) {
             let fault = format!("{:?} is out of order", sample.labels);
@@ -264,7 +273,7 @@ fn keep(shared: &Shared, taken: Taken) {
     }
 }
 
-fn read(headers: &HeaderMap, content_type: &str, body: &[u8]) -> Result<Taken, String> {
+fn read(headers: &HeaderMap, content_type: &str, body: &[u8]) -> Result<DecodedRequest, String> {
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let is_v2 = content_type == "application/x-protobuf;proto=io.prometheus.write.v2.Request";
     if !is_v2 && content_type != "application/x-protobuf" {
@@ -286,7 +295,7 @@ fn read(headers: &HeaderMap, content_type: &str, body: &[u8]) -> Result<Taken, S
     } else {
         second(&v2::Request::decode(&*plain).map_err(|error| error.to_string())?)?
     };
-    Ok(Taken {
+    Ok(DecodedRequest {
         headers: headers.clone(),
         is_v2,
         arrived,
@@ -294,7 +303,7 @@ fn read(headers: &HeaderMap, content_type: &str, body: &[u8]) -> Result<Taken, S
     })
 }
 
-type Read = (Vec<Arrived>, BTreeMap<String, (i32, String)>);
+type Read = (Vec<ReceivedItem>, BTreeMap<String, (i32, String)>);
 
 fn first(request: &v1::WriteRequest) -> Result<Read, String> {
     let mut arrived = Vec::new();
@@ -394,14 +403,14 @@ fn checked<'a>(
 }
 
 fn put(
-    arrived: &mut Vec<Arrived>,
+    arrived: &mut Vec<ReceivedItem>,
     labels: &BTreeMap<String, String>,
     samples: &[v1::Sample],
     histograms: &[protos::prometheus::messages::Histogram],
     exemplars: impl Iterator<Item = (BTreeMap<String, String>, f64, i64)>,
 ) {
     let mut one = |timestamp, what| {
-        arrived.push(Arrived {
+        arrived.push(ReceivedItem {
             labels: labels.clone(),
             timestamp,
             what,
@@ -409,16 +418,16 @@ fn put(
     };
     for sample in samples {
         let (bits, start) = (sample.value.to_bits(), sample.start_timestamp);
-        one(sample.timestamp, What::Sample { bits, start });
+        one(sample.timestamp, ItemValue::Sample { bits, start });
     }
     for histogram in histograms {
         one(
             histogram.timestamp,
-            What::Histogram(histogram.encode_to_vec()),
+            ItemValue::Histogram(histogram.encode_to_vec()),
         );
     }
     for (labels, value, timestamp) in exemplars {
         let bits = value.to_bits();
-        one(timestamp, What::Exemplar { bits, labels });
+        one(timestamp, ItemValue::Exemplar { bits, labels });
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct Gateway {
 
 /// The gateway's response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct WriteResponse {
     pub(crate) status: u16,
     pub(crate) headers: BTreeMap<String, String>,
     pub(crate) body: String,
@@ -91,7 +91,7 @@ impl Gateway {
     }
 
     /// Sends a body. `headers` add to or override those of 1.0.
-    pub(crate) async fn post(&self, plain: &[u8], headers: &[(&str, &str)]) -> Answer {
+    pub(crate) async fn post(&self, plain: &[u8], headers: &[(&str, &str)]) -> WriteResponse {
         let packed = snap::raw::Encoder::new().compress_vec(plain).unwrap();
         self.post_raw("POST", PATH, &packed, headers).await
     }
@@ -102,7 +102,7 @@ impl Gateway {
         path: &str,
         body: &[u8],
         headers: &[(&str, &str)],
-    ) -> Answer {
+    ) -> WriteResponse {
         post(&self.receiver, method, path, body, headers)
             .await
             .unwrap()
@@ -156,7 +156,7 @@ pub(crate) async fn post(
     path: &str,
     body: &[u8],
     headers: &[(&str, &str)],
-) -> std::io::Result<Answer> {
+) -> std::io::Result<WriteResponse> {
     let mut all = BTreeMap::from([
         ("host", "localhost"),
         ("connection", "close"),
@@ -186,7 +186,7 @@ pub(crate) async fn post(
         .and_then(|line| line.split(' ').nth(1))
         .ok_or_else(cut)?;
     let headers = lines.filter_map(|line| line.split_once(": "));
-    Ok(Answer {
+    Ok(WriteResponse {
         status: status.parse().unwrap(),
         headers: headers
             .map(|(name, value)| (name.to_owned(), value.to_owned()))

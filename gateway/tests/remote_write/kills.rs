@@ -13,7 +13,7 @@ use test_support::{Gateway, eventually, free_address, wait_until};
 use tokio::net::TcpStream;
 
 use crate::{
-    endpoint::{Answer, Endpoint},
+    endpoint::{MockEndpoint, ScriptedResponse},
     gateway::{self, THEN, scrape},
 };
 
@@ -25,12 +25,12 @@ const MOMENTS: i64 = 12;
 const SERIES: usize = 30;
 
 /// The gateway as a process.
-struct Process {
+struct GatewayProcess {
     receiver: String,
     gateway: Gateway,
 }
 
-impl Process {
+impl GatewayProcess {
     async fn start(folder: &Path, receiver: &str, backend: &str) -> Self {
         let (host, port) = receiver.split_once(':').unwrap();
         let text = format!(
@@ -71,7 +71,7 @@ impl Process {
 
 /// Responds as Prometheus does: a request with an out-of-order sample is rejected as a whole. Some
 /// requests are stored but get an error.
-fn judge(endpoint: &Endpoint) {
+fn judge(endpoint: &MockEndpoint) {
     let newest: Mutex<HashMap<String, i64>> = Mutex::default();
     let requests = Mutex::new(0_u64);
     endpoint.judge(move |taken| {
@@ -81,9 +81,9 @@ fn judge(endpoint: &Endpoint) {
             before.is_some_and(|before| *before > one.timestamp)
         });
         if is_old {
-            return Answer {
+            return ScriptedResponse {
                 body: "out of order sample",
-                ..Answer::status(400)
+                ..ScriptedResponse::status(400)
             };
         }
         for one in &taken.arrived {
@@ -92,9 +92,9 @@ fn judge(endpoint: &Endpoint) {
         let mut requests = requests.lock().unwrap();
         *requests += 1;
         let status = if requests.is_multiple_of(9) { 500 } else { 204 };
-        Answer {
+        ScriptedResponse {
             keeps: true,
-            ..Answer::status(status)
+            ..ScriptedResponse::status(status)
         }
     });
 }
@@ -102,11 +102,11 @@ fn judge(endpoint: &Endpoint) {
 #[tokio::test]
 async fn acknowledged_samples_survive_kills() {
     let folder = tempfile::tempdir().unwrap();
-    let endpoint = Endpoint::start().await;
+    let endpoint = MockEndpoint::start().await;
     endpoint.slow(Duration::from_millis(3));
     judge(&endpoint);
     let receiver = free_address().to_string();
-    let mut process = Process::start(folder.path(), &receiver, &endpoint.url()).await;
+    let mut process = GatewayProcess::start(folder.path(), &receiver, &endpoint.url()).await;
     let mut moment = 0;
     for kill in 0..=KILLS {
         for _ in 0..MOMENTS {
@@ -117,7 +117,7 @@ async fn acknowledged_samples_survive_kills() {
         if kill < KILLS {
             tokio::time::sleep(Duration::from_millis(u64::from(kill) * 7)).await;
             process.gateway.kill().await.unwrap();
-            process = Process::start(folder.path(), &receiver, &endpoint.url()).await;
+            process = GatewayProcess::start(folder.path(), &receiver, &endpoint.url()).await;
         }
     }
     let samples = || {
@@ -141,10 +141,10 @@ async fn acknowledged_samples_survive_kills() {
 }
 
 /// The distinct samples of each series.
-fn arrived(endpoint: &Endpoint) -> BTreeMap<String, BTreeMap<i64, u64>> {
+fn arrived(endpoint: &MockEndpoint) -> BTreeMap<String, BTreeMap<i64, u64>> {
     let mut all: BTreeMap<String, BTreeMap<i64, u64>> = BTreeMap::new();
     for one in endpoint.arrived() {
-        let crate::endpoint::What::Sample { bits, .. } = one.what else {
+        let crate::endpoint::ItemValue::Sample { bits, .. } = one.what else {
             panic!("{one:?}");
         };
         let series = all.entry(one.labels["instance"].clone()).or_default();

@@ -6,7 +6,7 @@ use protos::{
 };
 
 use crate::{
-    endpoint::Endpoint,
+    endpoint::MockEndpoint,
     gateway::{Gateway, PATH, THEN, complaint, everything, label, request, scrape, series},
 };
 
@@ -15,7 +15,7 @@ const V2: (&str, &str) = (
     "application/x-protobuf;proto=io.prometheus.write.v2.Request",
 );
 
-async fn start(folder: &std::path::Path, backend: &Endpoint, receiver: &str) -> Gateway {
+async fn start(folder: &std::path::Path, backend: &MockEndpoint, receiver: &str) -> Gateway {
     let text = format!(
         "endpoint {{
             url = \"{}\"
@@ -27,7 +27,7 @@ async fn start(folder: &std::path::Path, backend: &Endpoint, receiver: &str) -> 
     Gateway::with(folder, &text, receiver).await
 }
 
-fn written(answer: &crate::gateway::Answer) -> [&str; 3] {
+fn written(answer: &crate::gateway::WriteResponse) -> [&str; 3] {
     ["samples", "histograms", "exemplars"].map(|kind| {
         let name = format!("x-prometheus-remote-write-{kind}-written");
         answer.headers.get(&name).map_or("", String::as_str)
@@ -37,7 +37,7 @@ fn written(answer: &crate::gateway::Answer) -> [&str; 3] {
 #[tokio::test]
 async fn written_counts_are_returned_in_both_versions() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     let gateway = start(folder.path(), &backend, "append_metadata = true").await;
     let body = everything().encode_to_vec();
     let answer = gateway.post(&body, &[]).await;
@@ -54,7 +54,7 @@ async fn written_counts_are_returned_in_both_versions() {
 #[tokio::test]
 async fn valid_series_are_accepted_and_invalid_ones_reported() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     let gateway = start(folder.path(), &backend, "").await;
     let good = |moment| series(&[("__name__", "up"), ("n", "1")], &[(1.0, THEN + moment)]);
     let mut arrived = 0;
@@ -107,7 +107,7 @@ async fn valid_series_are_accepted_and_invalid_ones_reported() {
 #[tokio::test]
 async fn invalid_v2_series_are_refused_individually() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     let gateway = start(folder.path(), &backend, "").await;
     let sample = v1::Sample {
         value: 1.0,
@@ -137,7 +137,7 @@ async fn invalid_v2_series_are_refused_individually() {
 #[tokio::test]
 async fn invalid_requests_are_refused_with_reason() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     let only = "accepted_remote_write_protobuf_messages = [\"prometheus.WriteRequest\"]";
     let gateway = start(folder.path(), &backend, &format!("{only}\n tenant {{ }}")).await;
     let good = snap::raw::Encoder::new()
@@ -188,7 +188,7 @@ async fn invalid_requests_are_refused_with_reason() {
 #[tokio::test]
 async fn backpressure_uses_503() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     let gateway = start(folder.path(), &backend, "").await;
     gateway.services.memory().set_limit(200);
     let answer = gateway.post(&scrape(3, 1).encode_to_vec(), &[]).await;

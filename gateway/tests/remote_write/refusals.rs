@@ -5,7 +5,7 @@ use std::time::Duration;
 use test_support::wait_until;
 
 use crate::{
-    endpoint::{Answer, Endpoint},
+    endpoint::{MockEndpoint, ScriptedResponse},
     gateway::{Gateway, THEN, request, scrape, series},
 };
 
@@ -28,8 +28,8 @@ const LETTERS: &str = "dead-letters/";
 async fn transient_errors_are_retried() {
     for status in [408, 425, 429, 500, 502, 503, 504, 507, 599] {
         let folder = tempfile::tempdir().unwrap();
-        let backend = Endpoint::start().await;
-        backend.answer([status, status].map(Answer::status));
+        let backend = MockEndpoint::start().await;
+        backend.answer([status, status].map(ScriptedResponse::status));
         let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
         gateway.send(&scrape(3, 1)).await;
         backend.until(3).await;
@@ -43,8 +43,8 @@ async fn transient_errors_are_retried() {
 async fn configuration_errors_keep_samples_queued() {
     for status in [301, 302, 401, 403, 404, 405, 410, 415, 501] {
         let folder = tempfile::tempdir().unwrap();
-        let backend = Endpoint::start().await;
-        backend.judge(move |_| Answer::status(status));
+        let backend = MockEndpoint::start().await;
+        backend.judge(move |_| ScriptedResponse::status(status));
         let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
         gateway.send(&scrape(3, 1)).await;
         for _ in 0..100 {
@@ -68,8 +68,8 @@ async fn configuration_errors_keep_samples_queued() {
 #[tokio::test]
 async fn component_health_follows_worst_endpoint() {
     let folder = tempfile::tempdir().unwrap();
-    let (one, other) = (Endpoint::start().await, Endpoint::start().await);
-    one.judge(|_| Answer::status(401));
+    let (one, other) = (MockEndpoint::start().await, MockEndpoint::start().await);
+    one.judge(|_| ScriptedResponse::status(401));
     let text = endpoint(&one.url(), "") + "\n" + &endpoint(&other.url(), "");
     let gateway = Gateway::start(folder.path(), &text).await;
     gateway.send(&scrape(3, 1)).await;
@@ -98,21 +98,21 @@ async fn rejected_series_does_not_affect_others() {
         (422, "nonsense", "dead_lettered:refused"),
     ] {
         let folder = tempfile::tempdir().unwrap();
-        let backend = Endpoint::start().await;
+        let backend = MockEndpoint::start().await;
         backend.judge(move |taken| {
             let is_bad = taken
                 .arrived
                 .iter()
                 .any(|one| one.labels["instance"] == "host-7");
             if is_bad {
-                Answer {
+                ScriptedResponse {
                     body,
-                    ..Answer::status(status)
+                    ..ScriptedResponse::status(status)
                 }
             } else {
-                Answer {
+                ScriptedResponse {
                     keeps: true,
-                    ..Answer::status(204)
+                    ..ScriptedResponse::status(204)
                 }
             }
         });
@@ -129,23 +129,23 @@ async fn rejected_series_does_not_affect_others() {
 #[tokio::test]
 async fn duplicate_rejected_after_retry_counts_as_replayed() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     // The endpoint stores the samples but returns an error.
-    backend.answer([Answer {
+    backend.answer([ScriptedResponse {
         keeps: true,
-        ..Answer::status(500)
+        ..ScriptedResponse::status(500)
     }]);
     backend.judge(|taken| {
         let is_known = taken.arrived.iter().any(|one| one.timestamp == THEN + 1);
         if is_known {
-            Answer {
+            ScriptedResponse {
                 body: "out of order sample",
-                ..Answer::status(400)
+                ..ScriptedResponse::status(400)
             }
         } else {
-            Answer {
+            ScriptedResponse {
                 keeps: true,
-                ..Answer::status(204)
+                ..ScriptedResponse::status(204)
             }
         }
     });
@@ -161,8 +161,8 @@ async fn duplicate_rejected_after_retry_counts_as_replayed() {
 #[tokio::test]
 async fn rate_limit_drops_samples_if_retries_are_disabled() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
-    backend.answer([Answer::status(429)]);
+    let backend = MockEndpoint::start().await;
+    backend.answer([ScriptedResponse::status(429)]);
     let text = endpoint(&backend.url(), "retry_on_http_429 = false");
     let gateway = Gateway::start(folder.path(), &text).await;
     gateway.send(&scrape(3, 1)).await;
@@ -178,13 +178,13 @@ async fn rate_limit_drops_samples_if_retries_are_disabled() {
 #[tokio::test]
 async fn oversized_request_is_split() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     backend.judge(|taken| match taken.arrived.len() {
-        0..=10 => Answer {
+        0..=10 => ScriptedResponse {
             keeps: true,
-            ..Answer::status(204)
+            ..ScriptedResponse::status(204)
         },
-        _ => Answer::status(413),
+        _ => ScriptedResponse::status(413),
     });
     let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
     gateway.send(&scrape(100, 1)).await;
@@ -196,7 +196,7 @@ async fn oversized_request_is_split() {
 #[tokio::test]
 async fn samples_above_age_limit_are_dropped() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     let text = endpoint(&backend.url(), "sample_age_limit = \"1h\"");
     let gateway = Gateway::start(folder.path(), &text).await;
     let now = std::time::SystemTime::now()
@@ -222,11 +222,11 @@ async fn samples_above_age_limit_are_dropped() {
 #[tokio::test]
 async fn success_status_counts_with_any_content_type() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
-    backend.judge(|_| Answer {
+    let backend = MockEndpoint::start().await;
+    backend.judge(|_| ScriptedResponse {
         keeps: true,
         headers: vec![("content-type", "text/html; charset=utf-8".to_owned())],
-        ..Answer::status(200)
+        ..ScriptedResponse::status(200)
     });
     let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
     gateway.send(&scrape(3, 1)).await;
@@ -238,11 +238,11 @@ async fn success_status_counts_with_any_content_type() {
 #[tokio::test]
 async fn too_old_after_rate_limit_is_dead_lettered() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
-    backend.answer([Answer::status(429)]);
-    backend.judge(|_| Answer {
+    let backend = MockEndpoint::start().await;
+    backend.answer([ScriptedResponse::status(429)]);
+    backend.judge(|_| ScriptedResponse {
         body: "its timestamp is too old (err-mimir-sample-timestamp-too-old)",
-        ..Answer::status(400)
+        ..ScriptedResponse::status(400)
     });
     let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
     gateway.send(&scrape(1, 1)).await;
@@ -255,7 +255,7 @@ async fn too_old_after_rate_limit_is_dead_lettered() {
 #[tokio::test]
 async fn missing_password_file_is_reported_and_data_waits() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     let file = folder.path().join("password");
     let text = format!(
         "endpoint {{

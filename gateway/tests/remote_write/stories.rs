@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::{
-    endpoint::{Answer, Arrived, Endpoint, What},
+    endpoint::{ItemValue, MockEndpoint, ReceivedItem, ScriptedResponse},
     gateway::{Gateway, THEN, everything, request, scrape, series},
 };
 
@@ -15,7 +15,7 @@ fn endpoint(url: &str, more: &str) -> String {
 }
 
 /// The sample times of one series, in arrival order.
-fn times(arrived: &[Arrived], instance: &str) -> Vec<i64> {
+fn times(arrived: &[ReceivedItem], instance: &str) -> Vec<i64> {
     let own = arrived
         .iter()
         .filter(|one| one.labels["instance"] == instance);
@@ -32,9 +32,9 @@ async fn all_data_arrives_unchanged_in_both_versions() {
     ] {
         let folder = tempfile::tempdir().unwrap();
         let backend = if knows_v2 {
-            Endpoint::start().await
+            MockEndpoint::start().await
         } else {
-            Endpoint::start().await.knows_v1_only()
+            MockEndpoint::start().await.knows_v1_only()
         };
         let more = format!("protobuf_message = \"{message}\"\n send_native_histograms = true");
         let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), &more)).await;
@@ -48,7 +48,7 @@ async fn all_data_arrives_unchanged_in_both_versions() {
         let is_v2 = knows_v2 && message.contains("v2");
         // Only 2.0 carries start timestamps.
         let (bits, start) = (7.0_f64.to_bits(), if is_v2 { THEN } else { 0 });
-        assert_eq!(counter.what, What::Sample { bits, start });
+        assert_eq!(counter.what, ItemValue::Sample { bits, start });
         assert_eq!(
             (counter.timestamp, exemplar.timestamp),
             (THEN + 2, THEN + 1)
@@ -56,12 +56,12 @@ async fn all_data_arrives_unchanged_in_both_versions() {
         assert_eq!(counter.labels["path"], "/ü");
         let labels = [("trace_id".to_owned(), "4bf92f3577b34da6".to_owned())].into();
         let bits = 0.7_f64.to_bits();
-        assert_eq!(exemplar.what, What::Exemplar { bits, labels });
+        assert_eq!(exemplar.what, ItemValue::Exemplar { bits, labels });
         let (bits, start) = (protos::prometheus::STALE_NAN, 0);
-        assert_eq!(ended.what, What::Sample { bits, start });
+        assert_eq!(ended.what, ItemValue::Sample { bits, start });
         use protos::otlp::Message;
         let expected = sent.timeseries[2].histograms[0].encode_to_vec();
-        assert_eq!(histogram.what, What::Histogram(expected));
+        assert_eq!(histogram.what, ItemValue::Histogram(expected));
         let taken = &backend.taken()[0];
         assert_eq!(taken.is_v2, is_v2);
         assert_eq!(
@@ -77,8 +77,8 @@ async fn endpoint_that_ignores_content_type_falls_back_to_v1() {
     let folder = tempfile::tempdir().unwrap();
     // The endpoint returns 204 for a 2.0 request that it did not understand, without written-count
     // headers.
-    let backend = Endpoint::start().await;
-    backend.answer([Answer::status(204)]);
+    let backend = MockEndpoint::start().await;
+    backend.answer([ScriptedResponse::status(204)]);
     let more = "protobuf_message = \"io.prometheus.write.v2.Request\"";
     let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), more)).await;
     gateway.send(&scrape(3, 1)).await;
@@ -95,7 +95,7 @@ async fn endpoint_that_ignores_content_type_falls_back_to_v1() {
 #[tokio::test]
 async fn small_requests_are_merged_and_large_ones_split() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     let text = format!(
         "endpoint {{
             url = \"{}\"
@@ -128,7 +128,7 @@ async fn small_requests_are_merged_and_large_ones_split() {
 #[tokio::test]
 async fn series_are_ordered_individually_and_sent_concurrently() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     backend.slow(Duration::from_millis(20));
     let text = format!(
         "endpoint {{
@@ -141,9 +141,9 @@ async fn series_are_ordered_individually_and_sent_concurrently() {
         backend.url()
     );
     let gateway = Gateway::start(folder.path(), &text).await;
-    backend.answer([503, 200, 503].map(|status| Answer {
+    backend.answer([503, 200, 503].map(|status| ScriptedResponse {
         keeps: status == 200,
-        ..Answer::status(status)
+        ..ScriptedResponse::status(status)
     }));
     for moment in 0..20 {
         gateway.send(&scrape(40, moment)).await;
@@ -163,7 +163,7 @@ async fn series_are_ordered_individually_and_sent_concurrently() {
 #[tokio::test]
 async fn restart_during_outage_loses_nothing() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     let address = backend.address;
     let text = endpoint(&backend.url(), "");
     drop(backend);
@@ -174,7 +174,7 @@ async fn restart_during_outage_loses_nothing() {
         }
         gateway.stop().await;
     }
-    let backend = Endpoint::at(address).await;
+    let backend = MockEndpoint::at(address).await;
     let gateway = Gateway::start(folder.path(), &text).await;
     let arrived = backend.until(600).await;
     for number in 0..20 {
@@ -188,17 +188,17 @@ async fn restart_during_outage_loses_nothing() {
 #[tokio::test]
 async fn max_keepalive_time_drops_old_samples() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
-    backend.judge(|_| Answer::status(503));
+    let backend = MockEndpoint::start().await;
+    backend.judge(|_| ScriptedResponse::status(503));
     let wal = "wal {\n min_keepalive_time = \"1ms\"\n max_keepalive_time = \"1s\"\n }";
     let text = endpoint(&backend.url(), "") + wal;
     let gateway = Gateway::start(folder.path(), &text).await;
     gateway.send(&scrape(3, 1)).await;
     let dropped = gateway.drained().await;
     assert_eq!(dropped.values().sum::<u64>(), 3, "{dropped:?}");
-    backend.judge(|_| Answer {
+    backend.judge(|_| ScriptedResponse {
         keeps: true,
-        ..Answer::status(204)
+        ..ScriptedResponse::status(204)
     });
     gateway.send(&scrape(3, 2)).await;
     backend.until(3).await;
@@ -208,9 +208,9 @@ async fn max_keepalive_time_drops_old_samples() {
 #[tokio::test]
 async fn each_endpoint_has_its_own_queue() {
     let folder = tempfile::tempdir().unwrap();
-    let (one, other) = (Endpoint::start().await, Endpoint::start().await);
-    other.judge(|_| Answer::status(503));
-    let text = |names: &[(&str, &Endpoint)]| -> String {
+    let (one, other) = (MockEndpoint::start().await, MockEndpoint::start().await);
+    other.judge(|_| ScriptedResponse::status(503));
+    let text = |names: &[(&str, &MockEndpoint)]| -> String {
         let blocks = names
             .iter()
             .map(|(name, backend)| endpoint(&backend.url(), &format!("name = \"{name}\"")));
@@ -224,9 +224,9 @@ async fn each_endpoint_has_its_own_queue() {
     assert_eq!(gateway.queue("prometheus.remote_write.out#b/").0, 50);
     gateway.stop().await;
     // The backlog follows the endpoint's name, not its position.
-    other.judge(|_| Answer {
+    other.judge(|_| ScriptedResponse {
         keeps: true,
-        ..Answer::status(204)
+        ..ScriptedResponse::status(204)
     });
     let gateway = Gateway::start(folder.path(), &text(&[("b", &other), ("a", &one)])).await;
     other.until(50).await;
@@ -238,8 +238,8 @@ async fn each_endpoint_has_its_own_queue() {
 #[tokio::test]
 async fn backlog_survives_endpoint_changes() {
     let folder = tempfile::tempdir().unwrap();
-    let (first, second) = (Endpoint::start().await, Endpoint::start().await);
-    first.judge(|_| Answer::status(503));
+    let (first, second) = (MockEndpoint::start().await, MockEndpoint::start().await);
+    first.judge(|_| ScriptedResponse::status(503));
     let (one, two) = (endpoint(&first.url(), ""), endpoint(&second.url(), ""));
     let gateway = Gateway::start(folder.path(), &one).await;
     gateway.send(&scrape(10, 1)).await;
@@ -249,19 +249,19 @@ async fn backlog_survives_endpoint_changes() {
     gateway.send(&scrape(10, 2)).await;
     second.until(10).await;
     gateway.stop().await;
-    first.judge(|_| Answer {
+    first.judge(|_| ScriptedResponse {
         keeps: true,
-        ..Answer::status(204)
+        ..ScriptedResponse::status(204)
     });
     let gateway = Gateway::start(folder.path(), &(two.clone() + &one)).await;
     let arrived = first.until(20).await;
     assert_eq!(times(&arrived, "host-3"), [1, 2]);
     // The first endpoint is removed. Its backlog goes to its replacement, before newer samples.
-    first.judge(|_| Answer::status(503));
+    first.judge(|_| ScriptedResponse::status(503));
     gateway.send(&scrape(10, 3)).await;
     second.until(20).await;
     gateway.stop().await;
-    let third = Endpoint::start().await;
+    let third = MockEndpoint::start().await;
     let both = two + &endpoint(&third.url(), "");
     let gateway = Gateway::start(folder.path(), &both).await;
     gateway.send(&scrape(10, 4)).await;
@@ -274,7 +274,7 @@ async fn backlog_survives_endpoint_changes() {
 #[tokio::test]
 async fn unnamed_endpoint_is_identified_by_url() {
     let folder = tempfile::tempdir().unwrap();
-    let (one, other) = (Endpoint::start().await, Endpoint::start().await);
+    let (one, other) = (MockEndpoint::start().await, MockEndpoint::start().await);
     let text = endpoint(&one.url(), "") + &endpoint(&other.url(), "");
     let gateway = Gateway::start(folder.path(), &text).await;
     gateway.send(&scrape(3, 1)).await;
@@ -286,8 +286,8 @@ async fn unnamed_endpoint_is_identified_by_url() {
 #[tokio::test]
 async fn endpoint_metrics_are_exposed() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
-    backend.answer([Answer::status(503)]);
+    let backend = MockEndpoint::start().await;
+    backend.answer([ScriptedResponse::status(503)]);
     let text = endpoint(
         &backend.url(),
         "name = \"mimir\"\n send_native_histograms = true",

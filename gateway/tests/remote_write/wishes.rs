@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use test_support::wait_until;
 
 use crate::{
-    endpoint::{Endpoint, What},
+    endpoint::{ItemValue, MockEndpoint},
     gateway::{Gateway, THEN, complaint, everything, request, scrape, series},
 };
 
@@ -23,7 +23,7 @@ fn with(url: &str, outer: &str, inner: &str) -> String {
 #[tokio::test]
 async fn external_labels_are_added_before_relabelling() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     let text = with(
         &backend.url(),
         "external_labels = { cluster = \"eu\", job = \"other\", zone = \"\" }",
@@ -64,7 +64,7 @@ async fn external_labels_are_added_before_relabelling() {
 #[tokio::test]
 async fn external_labels_are_added_without_rules() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     let outer = "external_labels = { a = \"first\", cluster = \"eu\", zzz = \"last\" }";
     let gateway = Gateway::start(folder.path(), &with(&backend.url(), outer, "")).await;
     let own = series(
@@ -88,17 +88,17 @@ async fn disabled_exemplars_and_histograms_are_omitted() {
         ("send_native_histograms = true", 4),
     ] {
         let folder = tempfile::tempdir().unwrap();
-        let backend = Endpoint::start().await;
+        let backend = MockEndpoint::start().await;
         let text = with(&backend.url(), "", arguments);
         let gateway = Gateway::start(folder.path(), &text).await;
         gateway.send(&everything()).await;
         let arrived = backend.until(count).await;
         let exemplars = arrived
             .iter()
-            .any(|one| matches!(one.what, What::Exemplar { .. }));
+            .any(|one| matches!(one.what, ItemValue::Exemplar { .. }));
         let histograms = arrived
             .iter()
-            .any(|one| matches!(one.what, What::Histogram(_)));
+            .any(|one| matches!(one.what, ItemValue::Histogram(_)));
         assert_eq!(
             exemplars,
             !arguments.contains("send_exemplars"),
@@ -132,7 +132,7 @@ async fn metadata_is_sent_at_the_configured_interval() {
         ),
     ] {
         let folder = tempfile::tempdir().unwrap();
-        let backend = Endpoint::start().await;
+        let backend = MockEndpoint::start().await;
         let gateway = Gateway::start(folder.path(), &with(&backend.url(), "", arguments)).await;
         for arrived in 1..=3 {
             gateway.send(&everything()).await;
@@ -151,7 +151,7 @@ async fn metadata_is_sent_at_the_configured_interval() {
 #[tokio::test]
 async fn metadata_only_request_is_delivered() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = Endpoint::start().await;
+    let backend = MockEndpoint::start().await;
     let gateway = Gateway::start(folder.path(), &with(&backend.url(), "", "")).await;
     let mut only = everything();
     only.timeseries.clear();
@@ -176,7 +176,7 @@ async fn request_has_the_tenant_header() {
         ),
     ] {
         let folder = tempfile::tempdir().unwrap();
-        let backend = Endpoint::start().await;
+        let backend = MockEndpoint::start().await;
         let text = with(&backend.url(), "", arguments);
         let gateway = Gateway::with(folder.path(), &text, "tenant { }").await;
         for tenant in ["", "a", "b"] {
@@ -223,7 +223,7 @@ async fn request_has_the_configured_credentials() {
         ("", "Basic dTpwQA=="),
     ] {
         let folder = tempfile::tempdir().unwrap();
-        let backend = Endpoint::start().await;
+        let backend = MockEndpoint::start().await;
         let url = match arguments {
             "" => backend.url().replace("://", "://u:p%40@"),
             _ => backend.url(),

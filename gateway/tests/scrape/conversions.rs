@@ -2,7 +2,7 @@
 
 use test_support::eventually;
 
-use crate::graph::{Exposer, Graph, answer, config, given, last};
+use crate::graph::{MockTarget, TestGraph, answer, config, given, last};
 
 #[tokio::test]
 async fn series_survive_otlp_round_trip() {
@@ -25,7 +25,7 @@ async fn series_survive_otlp_round_trip() {
             forward_to = [test.sink.back.receiver]
         }
         test.sink "back" { }"##;
-    let graph = Graph::run(text).await;
+    let graph = TestGraph::run(text).await;
     eventually(async || last("back", "up") == Some(Some(1.0))).await;
     let buckets = given("back", "h_bucket");
     let bounds: Vec<_> = buckets
@@ -63,9 +63,9 @@ async fn series_survive_otlp_round_trip() {
 async fn failed_scrapes_are_logged_to_file() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("failures.json");
-    let exposer = Exposer::start(|_| answer("text/plain", "a b\n")).await;
+    let exposer = MockTarget::start(|_| answer("text/plain", "a b\n")).await;
     let arguments = format!("scrape_failure_log_file = {file:?}\njob_name = \"j\"");
-    let graph = Graph::run(&config("written", &[exposer.target("")], &arguments)).await;
+    let graph = TestGraph::run(&config("written", &[exposer.target("")], &arguments)).await;
     let lines = || std::fs::read_to_string(&file).unwrap_or_default();
     eventually(async || lines().lines().count() > 1).await;
     graph.stop().await;
@@ -83,7 +83,7 @@ async fn failed_scrapes_are_logged_to_file() {
 
 #[tokio::test]
 async fn every_argument_of_a_scrape_is_honoured() {
-    let (exposer, _) = Exposer::changing("# TYPE a gauge\na 1\n").await;
+    let (exposer, _) = MockTarget::changing("# TYPE a gauge\na 1\n").await;
     let arguments = "enable_type_and_unit_labels = true\n\
                      honor_metadata = true\n\
                      convert_classic_histograms_to_nhcb = true\n\
@@ -91,7 +91,7 @@ async fn every_argument_of_a_scrape_is_honoured() {
                      native_histogram_bucket_limit = 10\n\
                      native_histogram_min_bucket_factor = 1.1\n\
                      start_timestamp_zero_ingestion = true";
-    let graph = Graph::run(&config("all", &[exposer.target("")], arguments)).await;
+    let graph = TestGraph::run(&config("all", &[exposer.target("")], arguments)).await;
     eventually(async || last("all", "a") == Some(Some(1.0))).await;
     assert_eq!(given("all", "a").remove(0).labels["__type__"], "gauge");
     graph.stop().await;

@@ -2,7 +2,7 @@
 
 use test_support::eventually;
 
-use crate::graph::{Graph, config, given, last};
+use crate::graph::{TestGraph, config, given, last};
 
 #[tokio::test]
 async fn static_metrics_are_scraped_and_relabelled() {
@@ -33,7 +33,7 @@ async fn static_metrics_are_scraped_and_relabelled() {
             scrape_interval = "60ms"
             scrape_timeout  = "50ms"
         }"#;
-    let graph = Graph::run(text).await;
+    let graph = TestGraph::run(text).await;
     eventually(async || given("shown", "kept").len() >= 4).await;
     let samples = given("shown", "kept");
     assert_eq!(samples[0].value, Some(1.0));
@@ -74,7 +74,7 @@ async fn corten_scrapes_itself() {
         "targets = []",
         "targets = prometheus.exporter.self.own.targets",
     );
-    let graph = Graph::run(&format!("prometheus.exporter.self \"own\" {{ }}\n{scrape}")).await;
+    let graph = TestGraph::run(&format!("prometheus.exporter.self \"own\" {{ }}\n{scrape}")).await;
     let forwarded = "prometheus_forwarded_samples_total";
     eventually(async || last("own", forwarded).is_some_and(|last| last > Some(0.0))).await;
     let sample = given("own", forwarded).remove(0);
@@ -86,9 +86,9 @@ async fn corten_scrapes_itself() {
 #[tokio::test]
 async fn invalid_exposition_text_is_rejected() {
     let text = "prometheus.exporter.static \"bad\" { text = \"a b c\" }";
-    let error = Graph::refuse(text).await;
+    let error = TestGraph::refuse(text).await;
     assert!(error.contains("Prometheus's text format"), "{error}");
     let both = "prometheus.relabel \"x\" {\n forward_to = []\n cache_ttl = \"5m\"\n }";
-    let error = Graph::refuse(both).await;
+    let error = TestGraph::refuse(both).await;
     assert!(error.contains("mutually exclusive"), "{error}");
 }

@@ -38,31 +38,31 @@ const TABLE: &[Definition] = &[
     ),
     Definition::component::<relabel::Component>("prometheus.relabel", STABLE),
     Definition::component::<scrape::Component>("prometheus.scrape", STABLE),
-    Definition::component::<Sink>("test.sink", STABLE),
+    Definition::component::<SampleSink>("test.sink", STABLE),
 ];
 
 const STABLE: Stability = Stability::GenerallyAvailable;
 
 /// A sample that arrived.
 #[derive(Clone, Debug)]
-pub(crate) struct Arrived {
+pub(crate) struct ReceivedSample {
     pub(crate) labels: BTreeMap<String, String>,
     /// `None` for a staleness marker.
     pub(crate) value: Option<f64>,
     pub(crate) timestamp: i64,
 }
 
-impl Arrived {
+impl ReceivedSample {
     pub(crate) fn name(&self) -> &str {
         &self.labels["__name__"]
     }
 }
 
 /// The samples of each sink, by ID. Tests use distinct IDs.
-static GIVEN: Mutex<BTreeMap<String, Vec<Arrived>>> = Mutex::new(BTreeMap::new());
+static GIVEN: Mutex<BTreeMap<String, Vec<ReceivedSample>>> = Mutex::new(BTreeMap::new());
 
 /// Records samples, optionally refusing the first batches.
-struct Sink {
+struct SampleSink {
     ctx: ComponentContext,
     refusals: Mutex<u64>,
 }
@@ -74,7 +74,7 @@ struct SinkArguments {
     refusals: u64,
 }
 
-impl Component for Sink {
+impl Component for SampleSink {
     type Arguments = SinkArguments;
     type Exports = ReceiverExports;
 
@@ -96,7 +96,7 @@ impl Component for Sink {
     }
 }
 
-impl Consumer for Sink {
+impl Consumer for SampleSink {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let mut refusals = self.refusals.lock().unwrap();
@@ -113,7 +113,7 @@ impl Consumer for Sink {
                     .map(|(name, value)| (name.to_owned(), value.to_owned()))
                     .collect();
                 for sample in series.samples() {
-                    given.push(Arrived {
+                    given.push(ReceivedSample {
                         labels: labels.clone(),
                         value: (!is_stale(sample.value)).then_some(sample.value),
                         timestamp: sample.timestamp,
@@ -126,11 +126,11 @@ impl Consumer for Sink {
 }
 
 /// A graph that runs until it is dropped.
-pub(crate) struct Graph {
+pub(crate) struct TestGraph {
     engine: Arc<Engine>,
 }
 
-impl Graph {
+impl TestGraph {
     /// Runs a configuration.
     pub(crate) async fn run(text: &str) -> Self {
         let services = Services::new(MemoryBudget::new(64 << 20), Logs::start());
@@ -193,7 +193,7 @@ pub(crate) fn config(label: &str, targets: &[String], arguments: &str) -> String
 }
 
 /// The samples with this name that a sink has received.
-pub(crate) fn given(label: &str, name: &str) -> Vec<Arrived> {
+pub(crate) fn given(label: &str, name: &str) -> Vec<ReceivedSample> {
     let given = GIVEN.lock().unwrap();
     let all = given
         .get(&format!("test.sink.{label}"))
@@ -211,30 +211,30 @@ pub(crate) fn last(label: &str, name: &str) -> Option<Option<f64>> {
 
 /// A request that a target received.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct ReceivedRequest {
     pub(crate) path: String,
     pub(crate) headers: HeaderMap,
 }
 
 /// A scripted scrape target on loopback.
-pub(crate) struct Exposer {
+pub(crate) struct MockTarget {
     pub(crate) address: String,
-    asked: Arc<Mutex<Vec<Asked>>>,
+    asked: Arc<Mutex<Vec<ReceivedRequest>>>,
     _tasks: JoinSet<()>,
 }
 
-impl Exposer {
+impl MockTarget {
     pub(crate) async fn start(
-        script: impl Fn(&Asked) -> Response<Body> + Clone + Send + Sync + 'static,
+        script: impl Fn(&ReceivedRequest) -> Response<Body> + Clone + Send + Sync + 'static,
     ) -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let asked: Arc<Mutex<Vec<Asked>>> = Arc::default();
+        let asked: Arc<Mutex<Vec<ReceivedRequest>>> = Arc::default();
         let log = asked.clone();
         let answer = move |request: Request| {
             let (script, log) = (script.clone(), log.clone());
             async move {
-                let asked = Asked {
+                let asked = ReceivedRequest {
                     path: request.uri().to_string(),
                     headers: request.headers().clone(),
                 };
@@ -268,7 +268,7 @@ impl Exposer {
     }
 
     /// All requests so far.
-    pub(crate) fn asked(&self) -> Vec<Asked> {
+    pub(crate) fn asked(&self) -> Vec<ReceivedRequest> {
         self.asked.lock().unwrap().clone()
     }
 

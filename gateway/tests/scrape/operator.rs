@@ -2,9 +2,9 @@
 
 use axum::{body::Body, http::Response};
 use serde_json::{Value, json};
-use test_support::{eventually, kubernetes::Api};
+use test_support::{eventually, kubernetes::MockApiServer};
 
-use crate::graph::{Exposer, Graph, answer, given, last};
+use crate::graph::{MockTarget, TestGraph, answer, given, last};
 
 const MONITORS: &str = "/apis/monitoring.coreos.com/v1/servicemonitors";
 const SECRETS: &str = "/api/v1/namespaces/shop/secrets";
@@ -31,7 +31,7 @@ fn secret(token: &str) -> Value {
 }
 
 /// Creates two services with endpoints at this address.
-fn serve(api: &Api, address: &str) {
+fn serve(api: &MockApiServer, address: &str) {
     let port: u16 = address.rsplit_once(':').unwrap().1.parse().unwrap();
     for app in ["web", "db"] {
         let metadata = json!({ "name": app, "namespace": "shop", "labels": { "app": app } });
@@ -47,7 +47,7 @@ fn serve(api: &Api, address: &str) {
     }
 }
 
-fn config(label: &str, api: &Api) -> String {
+fn config(label: &str, api: &MockApiServer) -> String {
     format!(
         "test.sink \"{label}\" {{ }}\n\
          prometheus.operator.servicemonitors \"{label}\" {{\n\
@@ -59,7 +59,7 @@ fn config(label: &str, api: &Api) -> String {
 
 #[tokio::test]
 async fn follows_monitors_and_their_secrets() {
-    let exposer = Exposer::start(|asked| {
+    let exposer = MockTarget::start(|asked| {
         let token = asked.headers.get("authorization");
         let token = token.map_or("none", |token| token.to_str().unwrap());
         answer(
@@ -68,7 +68,7 @@ async fn follows_monitors_and_their_secrets() {
         )
     })
     .await;
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     serve(&api, &exposer.address);
     let metrics = json!({ "metricRelabelings": [{
         "action": "drop", "sourceLabels": ["__name__"], "regex": "unwanted",
@@ -90,7 +90,7 @@ async fn follows_monitors_and_their_secrets() {
         "broken",
         Some(monitor("broken", "/broken", &broken)),
     );
-    let graph = Graph::run(&config("operator", &api)).await;
+    let graph = TestGraph::run(&config("operator", &api)).await;
     eventually(async || last("operator", "a") == Some(Some(1.0))).await;
     let sample = given("operator", "a").remove(0);
     let labels: Vec<(&str, &str)> = sample
@@ -149,8 +149,8 @@ async fn follows_monitors_and_their_secrets() {
 
 #[tokio::test]
 async fn crds_can_be_installed_later() {
-    let (exposer, _) = Exposer::changing("a 1\n").await;
-    let api = Api::start().await;
+    let (exposer, _) = MockTarget::changing("a 1\n").await;
+    let api = MockApiServer::start().await;
     serve(&api, &exposer.address);
     api.instead(Some(|asked| {
         let status = json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 404,
@@ -159,7 +159,7 @@ async fn crds_can_be_installed_later() {
         let answer = answer.body(Body::from(status.to_string()));
         asked.starts_with(MONITORS).then(|| answer.unwrap())
     }));
-    let graph = Graph::run(&config("missing", &api)).await;
+    let graph = TestGraph::run(&config("missing", &api)).await;
     let id = "prometheus.operator.servicemonitors.missing";
     let says = async |words: &str| graph.detail(id).await.0.contains(words);
     eventually(async || says("install the CustomResourceDefinition").await).await;
@@ -176,9 +176,9 @@ async fn crds_can_be_installed_later() {
 
 #[tokio::test]
 async fn many_namespaces_share_a_cluster_wide_watch_if_allowed() {
-    let exposer = Exposer::start(|_| answer("text/plain", "a 1\n".to_owned())).await;
+    let exposer = MockTarget::start(|_| answer("text/plain", "a 1\n".to_owned())).await;
     for (label, is_allowed) in [("operator_all", true), ("operator_each", false)] {
-        let api = Api::start().await;
+        let api = MockApiServer::start().await;
         serve(&api, &exposer.address);
         for place in ["services", "endpoints"] {
             let object = api.object(&format!("/api/v1/namespaces/shop/{place}"), "web");
@@ -201,7 +201,7 @@ async fn many_namespaces_share_a_cluster_wide_watch_if_allowed() {
                     .then(|| answer.unwrap())
             }));
         }
-        let _graph = Graph::run(&config(label, &api)).await;
+        let _graph = TestGraph::run(&config(label, &api)).await;
         eventually(async || last(label, "a") == Some(Some(1.0))).await;
         let expected = if is_allowed { 1 } else { 31 };
         eventually(async || {

@@ -9,7 +9,7 @@ use std::{
 use loadtest::ports;
 use test_support::{eventually, free_address};
 
-use crate::graph::{Graph, config, given, last};
+use crate::graph::{TestGraph, config, given, last};
 
 /// A configuration that scrapes an exporter.
 fn scraping(name: &str, exporter: &str, arguments: &str) -> String {
@@ -32,7 +32,7 @@ async fn statsd_metrics_are_scraped() {
         free[1],
         socket.display()
     );
-    let graph = Graph::run(&scraping("statsd", "statsd", &arguments)).await;
+    let graph = TestGraph::run(&scraping("statsd", "statsd", &arguments)).await;
     eventually(async || last("statsd", "up") == Some(Some(1.0))).await;
     let sender = UdpSocket::bind("127.0.0.1:0").unwrap();
     sender.send_to(b"sent:1|c|#by:udp", free[0]).unwrap();
@@ -64,7 +64,7 @@ async fn statsd_metrics_are_scraped() {
 async fn unreachable_server_is_down_and_password_is_hidden() {
     let free = free_address();
     let arguments = format!("redis_addr = \"redis://me:hidden@{free}\"");
-    let graph = Graph::run(&scraping("gone", "redis", &arguments)).await;
+    let graph = TestGraph::run(&scraping("gone", "redis", &arguments)).await;
     eventually(async || last("gone", "redis_up") == Some(Some(0.0))).await;
     let error = given("gone", "redis_exporter_last_scrape_error").remove(0);
     assert_eq!(error.labels["instance"], format!("redis://{free}"));

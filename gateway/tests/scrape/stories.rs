@@ -7,17 +7,17 @@ use protos::otlp::Message;
 use protos::prometheus::messages::client;
 use test_support::eventually;
 
-use crate::graph::{Exposer, Graph, answer, config, given, last};
+use crate::graph::{MockTarget, TestGraph, answer, config, given, last};
 
 #[tokio::test]
 async fn target_is_scraped_fails_and_recovers() {
-    let (exposer, text) = Exposer::changing("a{b=\"c\"} 1\n").await;
+    let (exposer, text) = MockTarget::changing("a{b=\"c\"} 1\n").await;
     let config = config(
         "life",
         &[exposer.target("\"zone\" = \"eu\", \"__meta_x\" = \"y\",")],
         "",
     );
-    let graph = Graph::run(&config).await;
+    let graph = TestGraph::run(&config).await;
     eventually(async || last("life", "up") == Some(Some(1.0))).await;
     let sample = given("life", "a").remove(0);
     let expected = [
@@ -71,7 +71,7 @@ async fn all_exposition_formats_give_the_same_series() {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(b"a 7\n").unwrap();
     let gzip = gzip.finish().unwrap();
-    let exposer = Exposer::start(move |asked| match asked.path.as_str() {
+    let exposer = MockTarget::start(move |asked| match asked.path.as_str() {
         "/text" => answer("text/plain", "a 7\n"),
         "/open" => answer(
             "application/openmetrics-text; version=1.0.0",
@@ -97,7 +97,7 @@ async fn all_exposition_formats_give_the_same_series() {
         ("gzip", "/gzip"),
     ] {
         let target = exposer.target(&format!("\"__metrics_path__\" = \"{path}\","));
-        let graph = Graph::run(&config(label, &[target], "")).await;
+        let graph = TestGraph::run(&config(label, &[target], "")).await;
         eventually(async || last(label, "a") == Some(Some(7.0))).await;
         graph.stop().await;
     }
@@ -105,10 +105,10 @@ async fn all_exposition_formats_give_the_same_series() {
 
 #[tokio::test]
 async fn only_removed_targets_are_marked_stale() {
-    let (stays, _) = Exposer::changing("a 1\n").await;
-    let (goes, _) = Exposer::changing("b 1\n").await;
+    let (stays, _) = MockTarget::changing("a 1\n").await;
+    let (goes, _) = MockTarget::changing("b 1\n").await;
     let both = config("change", &[stays.target(""), goes.target("")], "");
-    let graph = Graph::run(&both).await;
+    let graph = TestGraph::run(&both).await;
     eventually(async || last("change", "a").is_some() && last("change", "b").is_some()).await;
     graph.load(&config("change", &[stays.target("")], "")).await;
     eventually(async || last("change", "b") == Some(None)).await;
@@ -136,12 +136,12 @@ async fn only_removed_targets_are_marked_stale() {
 
 #[tokio::test]
 async fn parameters_paths_and_credentials_are_sent() {
-    let (exposer, _) = Exposer::changing("a 1\n").await;
+    let (exposer, _) = MockTarget::changing("a 1\n").await;
     let target = exposer.target("\"__param_module\" = \"x y\",");
     let arguments = "params = {\"module\" = [\"http\", \"more\"], \"t\" = [\"1\"]}\n\
                      metrics_path = \"/probe\"\n job_name = \"mine\"\n\
                      basic_auth {\n username = \"me\"\n password = \"p\"\n}";
-    let graph = Graph::run(&config("sent", &[target], arguments)).await;
+    let graph = TestGraph::run(&config("sent", &[target], arguments)).await;
     eventually(async || last("sent", "a").is_some()).await;
     let asked = exposer.asked().remove(0);
     assert_eq!(asked.path, "/probe?module=x%20y&module=more&t=1");
@@ -168,7 +168,7 @@ async fn malicious_responses_fail_the_scrape() {
         }
         gzip.finish().unwrap()
     };
-    let exposer = Exposer::start(move |asked| match asked.path.as_str() {
+    let exposer = MockTarget::start(move |asked| match asked.path.as_str() {
         "/bomb" => {
             let mut answer = answer("text/plain", bomb.clone());
             answer
@@ -200,7 +200,7 @@ async fn malicious_responses_fail_the_scrape() {
     for (label, path, arguments, size) in cases {
         let target = exposer.target(&format!("\"__metrics_path__\" = \"{path}\", \"__scrape_interval__\" = \"500ms\", \"__scrape_timeout__\" = \"490ms\","));
         let arguments = format!("{arguments}\n extra_metrics = true");
-        let graph = Graph::run(&config(label, &[target], &arguments)).await;
+        let graph = TestGraph::run(&config(label, &[target], &arguments)).await;
         eventually(async || last(label, "up").is_some()).await;
         assert_eq!(last(label, "up"), Some(Some(0.0)), "{label}");
         let shown = last(label, "scrape_body_size_bytes").flatten();
@@ -215,14 +215,14 @@ async fn malicious_responses_fail_the_scrape() {
 
 #[tokio::test]
 async fn refused_samples_are_retried() {
-    let (exposer, _) = Exposer::changing("a 1\n").await;
+    let (exposer, _) = MockTarget::changing("a 1\n").await;
     let target =
         exposer.target("\"__scrape_interval__\" = \"5s\", \"__scrape_timeout__\" = \"5s\",");
     let config = config("again", &[target], "").replace(
         "test.sink \"again\" { }",
         "test.sink \"again\" {\n refusals = 2\n}",
     );
-    let graph = Graph::run(&config).await;
+    let graph = TestGraph::run(&config).await;
     eventually(async || last("again", "a").is_some()).await;
     assert_eq!(
         exposer.asked().len(),
@@ -234,12 +234,12 @@ async fn refused_samples_are_retried() {
 
 #[tokio::test]
 async fn target_limit_prevents_scraping() {
-    let (exposer, _) = Exposer::changing("a 1\n").await;
+    let (exposer, _) = MockTarget::changing("a 1\n").await;
     let targets = [
         exposer.target("\"n\" = \"1\","),
         exposer.target("\"n\" = \"2\","),
     ];
-    let graph = Graph::run(&config("over", &targets, "target_limit = 1")).await;
+    let graph = TestGraph::run(&config("over", &targets, "target_limit = 1")).await;
     eventually(async || given("over", "up").len() > 1).await;
     assert_eq!(last("over", "up"), Some(Some(0.0)));
     assert!(exposer.asked().is_empty());
@@ -269,16 +269,16 @@ async fn invalid_scrape_arguments_are_rejected() {
         ),
     ];
     for (arguments, expected) in table {
-        let refused = Graph::refuse(&config("refused", &[], arguments)).await;
+        let refused = TestGraph::refuse(&config("refused", &[], arguments)).await;
         assert!(refused.contains(expected), "{refused}\nnot: {expected}");
     }
 }
 
 #[tokio::test]
 async fn debug_info_shows_target_status() {
-    let (exposer, text) = Exposer::changing("a 1\n").await;
+    let (exposer, text) = MockTarget::changing("a 1\n").await;
     let targets = [exposer.target("zone = \"b\"")];
-    let graph = Graph::run(&config("shown", &targets, "")).await;
+    let graph = TestGraph::run(&config("shown", &targets, "")).await;
     let shown = async || {
         let info = graph.debug_info("shown").await;
         assert_eq!(info[0]["name"], "target");

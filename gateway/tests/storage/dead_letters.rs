@@ -14,13 +14,13 @@ use test_support::{capture, corten, free_address};
 
 /// A backend that rejects poison lines unless it is lenient.
 #[derive(Clone, Default)]
-struct Backend {
+struct RejectingBackend {
     lenient: Arc<AtomicBool>,
     taken: Arc<Mutex<Vec<Bytes>>>,
     refused: Arc<Mutex<u32>>,
 }
 
-impl Backend {
+impl RejectingBackend {
     async fn start(&self) -> String {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -126,7 +126,7 @@ fn command(arguments: &[&str], data: &Path) -> (bool, String) {
 async fn rejected_items_are_kept_listed_and_replayed() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
-    let backend = Backend::default();
+    let backend = RejectingBackend::default();
     let address = backend.start().await;
     let gateway = Gateway::start(folder.path(), &address).await;
     let json = [("content-type", "application/json")];
@@ -212,7 +212,7 @@ async fn rejected_items_are_kept_listed_and_replayed() {
 async fn paused_destination_receives_nothing_until_resumed() {
     const DESTINATION: &str = "otelcol.exporter.otlphttp.out";
     let folder = tempfile::tempdir().unwrap();
-    let backend = Backend::default();
+    let backend = RejectingBackend::default();
     let address = backend.start().await;
     let gateway = Gateway::start(folder.path(), &address).await;
     let json = [("content-type", "application/json")];

@@ -16,13 +16,13 @@ const DOWN: &str = "otelcol.exporter.otlphttp.down";
 const UP: &str = "otelcol.exporter.otlphttp.up";
 
 /// A gateway that sends logs to a destination that is down, and traces to one that is up.
-struct Rig {
+struct QueueFixture {
     gateway: test_support::Gateway,
     receiver: String,
     backend: Backend,
 }
 
-impl Rig {
+impl QueueFixture {
     /// `traces_to` is the input that receives traces, and `more` holds further components.
     async fn start(folder: &Path, traces_to: &str, more: &str, flags: &[&str]) -> Self {
         let [receiver, down, up]: [SocketAddr; 3] = ports::free(3).unwrap().try_into().unwrap();
@@ -108,7 +108,7 @@ impl Rig {
 #[tokio::test(flavor = "multi_thread")]
 async fn backlog_causes_backpressure_only_for_its_tenant_and_destination() {
     let folder = tempfile::tempdir().unwrap();
-    let rig = Rig::start(folder.path(), UP, "", &["--storage.budget=1MiB"]).await;
+    let rig = QueueFixture::start(folder.path(), UP, "", &["--storage.budget=1MiB"]).await;
     let (line, mut accepted) = ("x".repeat(20_000), 0);
     while rig.send_log("noisy", &line).await == 200 {
         accepted += 1;
@@ -126,7 +126,7 @@ async fn backlog_causes_backpressure_only_for_its_tenant_and_destination() {
 #[tokio::test(flavor = "multi_thread")]
 async fn queue_commands_need_confirmation_and_affect_only_the_selection() {
     let folder = tempfile::tempdir().unwrap();
-    let rig = Rig::start(folder.path(), UP, "", &[]).await;
+    let rig = QueueFixture::start(folder.path(), UP, "", &[]).await;
     for tenant in ["a", "a", "a", "b", "b", "c"] {
         assert_eq!(rig.send_log(tenant, "line").await, 200);
     }
@@ -172,7 +172,7 @@ async fn queue_commands_need_confirmation_and_affect_only_the_selection() {
 async fn move_to_an_unknown_or_incompatible_destination_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let loki = r#"loki.write "l" { endpoint { url = "http://127.0.0.1:1/push" } }"#;
-    let rig = Rig::start(folder.path(), UP, loki, &[]).await;
+    let rig = QueueFixture::start(folder.path(), UP, loki, &[]).await;
     assert_eq!(rig.send_log("a", "line").await, 200);
     for (target, error) in [
         (
@@ -205,7 +205,7 @@ async fn shutdown_flushes_stateful_processors_and_reports_the_rest() {
             output {{ traces = [{UP}.input] }}
         }}"#
     );
-    let rig = Rig::start(
+    let rig = QueueFixture::start(
         folder.path(),
         "otelcol.processor.tail_sampling.s",
         &slow,

@@ -68,7 +68,7 @@ impl Gateway {
         assert_eq!(answer.unwrap().0, 200);
     }
 
-    async fn ask(&self, path: &str) -> (u16, String) {
+    async fn admin_get(&self, path: &str) -> (u16, String) {
         self.program.get(path).await.unwrap()
     }
 
@@ -127,7 +127,7 @@ async fn duplicate_request_is_stored_once_across_kills() {
         for line in ["one", "two", "one"] {
             gateway.send(line).await;
         }
-        let (_, metrics) = gateway.ask("/metrics").await;
+        let (_, metrics) = gateway.admin_get("/metrics").await;
         let row = |outcome: &str, items: u32| {
             let labels = "component=\"otelcol.receiver.otlp.in\",signal=\"logs\",tenant=\"\"";
             format!(
@@ -217,10 +217,10 @@ async fn wal_is_listed_checked_exported_and_repaired() {
 
     // The gateway runs with the remaining data, and reports the corruption.
     let gateway = Gateway::start(folder.path()).await;
-    let (status, words) = gateway.ask("/-/healthy").await;
+    let (status, words) = gateway.admin_get("/-/healthy").await;
     let name = segment.file_name().unwrap().to_str().unwrap();
     assert!(status == 500 && words.contains(name), "{status} {words}");
-    let (_, metrics) = gateway.ask("/metrics").await;
+    let (_, metrics) = gateway.admin_get("/metrics").await;
     assert!(
         !metrics.contains("corten_wal_corruptions_total 0\n"),
         "{metrics}"
@@ -247,7 +247,7 @@ async fn wal_is_listed_checked_exported_and_repaired() {
 }
 
 /// The pending items in all queues of a WAL.
-fn owed(data: &Path) -> u64 {
+fn pending_items(data: &Path) -> u64 {
     let (code, listed) = wal("list", data, &["--output=json"]);
     assert_eq!(code, Some(0), "{listed}");
     let listed = json_of(&listed);
@@ -276,7 +276,7 @@ async fn wal_adopt_delivers_pending_data_of_dead_node() {
         let (code, said) = wal("adopt", &alive, &[&*from, "--output=json"]);
         assert_eq!(code, Some(0), "{said}");
         assert_eq!(json_of(&said)["takenOver"]["items"], taken, "{said}");
-        assert_eq!((owed(&dead), owed(&alive)), (0, 4));
+        assert_eq!((pending_items(&dead), pending_items(&alive)), (0, 4));
     }
 }
 
@@ -292,7 +292,7 @@ async fn shutdown_drains_backlog_within_timeout() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     let ended = gateway.program.process.exited().unwrap();
     assert_eq!(ended, None, "it must wait for its backlog");
-    let (status, words) = gateway.ask("/-/ready").await;
+    let (status, words) = gateway.admin_get("/-/ready").await;
     assert!(
         status == 503 && words.contains("stopping"),
         "{status} {words}"
@@ -309,5 +309,5 @@ async fn shutdown_drains_backlog_within_timeout() {
     let backend = backend.await.unwrap();
     gateway.program.ended().await.unwrap();
     assert_eq!(backend.counts().items, 3);
-    assert_eq!(owed(&folder.path().join("data")), 0);
+    assert_eq!(pending_items(&folder.path().join("data")), 0);
 }

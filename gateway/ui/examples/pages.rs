@@ -8,11 +8,12 @@ use std::{
 };
 
 use ui::{
-    Account, Cluster, ComponentDetails, Cost, CostEntry, CostTable, DeadLetterRow,
-    DiscoveredTarget, DiskCapacity, Finding, Flow, Frame, HealthChange, History, Live, Member,
-    Missing, Neighbour, Node, Overview, OwnerQuery, Pipeline, Problem, Queue, Queues, Relabelled,
-    RetryableFailure, ScrapedTarget, State, Statement, Step, TenantHolder, TraceOwner, Traced,
-    Value,
+    ClusterPage, ComponentDetails, CostEntry, CostPage, CostTable, DeadLetterRow,
+    DestinationAccount, DiscoveredTarget, DiskCapacity, DisplayState, DisplayStatement,
+    DisplayValue, HealthChange, HealthProblem, LivePage, MemberRow, MissingDataPage, OverviewPage,
+    OwnerQuery, PageContext, PipelineNode, PipelinePage, QueueRow, QueuesPage, RelabelStep,
+    RelabelTrace, RelatedComponent, RetryableFailure, ScrapedTarget, SignalFlow, TenantHolder,
+    TimeSeries, TraceFinding, TraceOwner, TraceReport,
 };
 
 fn main() -> io::Result<()> {
@@ -24,7 +25,7 @@ fn main() -> io::Result<()> {
     for asset in ui::assets() {
         fs::write(folder.join("assets").join(asset.name), asset.text)?;
     }
-    let frame = Frame {
+    let frame = PageContext {
         prefix: String::new(),
         node: "gateway-1".into(),
         version: "0.1.0".into(),
@@ -32,7 +33,7 @@ fn main() -> io::Result<()> {
     };
     let pages = [
         ("index", overview(&frame).render(&frame)),
-        ("quiet", Overview::default().render(&frame)),
+        ("quiet", OverviewPage::default().render(&frame)),
         ("graph", shop().render(&frame)),
         ("many", many(500).render(&frame)),
         ("component", component(&frame).render(&frame)),
@@ -41,7 +42,10 @@ fn main() -> io::Result<()> {
         ("missing", missing().render(&frame)),
         ("trace", trace(&frame).render(&frame)),
         ("cost", cost().render(&frame)),
-        ("cluster", Cluster::render(Some(&cluster(&frame)), &frame)),
+        (
+            "cluster",
+            ClusterPage::render(Some(&cluster(&frame)), &frame),
+        ),
     ];
     for (name, page) in pages {
         fs::write(folder.join(format!("{name}.html")), page)?;
@@ -49,7 +53,7 @@ fn main() -> io::Result<()> {
     Ok(())
 }
 
-fn cost() -> Cost {
+fn cost() -> CostPage {
     let spender = |name: &str, signal: &str, share: f64| CostEntry {
         name: name.into(),
         signal: signal.into(),
@@ -68,7 +72,7 @@ fn cost() -> Cost {
         spenders,
         more: 12,
     };
-    Cost {
+    CostPage {
         lasted: Duration::from_secs(3600),
         parts: vec![
             part(
@@ -92,47 +96,48 @@ fn cost() -> Cost {
 }
 
 /// Generates a periodic series for the charts.
-fn wave(height: f64, phase: f64) -> History {
+fn wave(height: f64, phase: f64) -> TimeSeries {
     let value = |number: u32| {
         let at = f64::from(number);
         let noise = f64::from(number * 7919 % 97) / 97.0;
         height * (1.0 + 0.25 * (at / 40.0 + phase).sin() + 0.15 * noise)
     };
-    History((0..360).map(value).collect())
+    TimeSeries((0..360).map(value).collect())
 }
 
 /// Generates a burst within the hour.
-fn outage(height: f64) -> History {
+fn outage(height: f64) -> TimeSeries {
     let value = |number: u32| match number {
         200..330 => height * f64::from(number - 200) / 130.0,
         330..350 => height * f64::from(350 - number) / 20.0,
         _ => 0.0,
     };
-    History((0..360).map(value).collect())
+    TimeSeries((0..360).map(value).collect())
 }
 
-fn overview(frame: &Frame) -> Overview {
-    let flow = |signal: &str, height, queued| Flow {
+fn overview(frame: &PageContext) -> OverviewPage {
+    let flow = |signal: &str, height, queued| SignalFlow {
         signal: signal.into(),
         received: wave(height, 0.0),
         delivered: wave(height * 0.98, 0.1),
         queued: outage(queued),
-        refused: History(vec![0.0; 360]),
-        lost: History(vec![0.0; 360]),
+        refused: TimeSeries(vec![0.0; 360]),
+        lost: TimeSeries(vec![0.0; 360]),
     };
-    let account = |destination: &str, signal: &str, accepted: u64, queued, letters| Account {
-        destination: destination.into(),
-        signal: signal.into(),
-        accepted,
-        delivered: accepted - queued - letters,
-        queued,
-        dropped: Vec::new(),
-        dead_lettered: vec![("invalid".into(), letters)],
-    };
-    Overview {
+    let account =
+        |destination: &str, signal: &str, accepted: u64, queued, letters| DestinationAccount {
+            destination: destination.into(),
+            signal: signal.into(),
+            accepted,
+            delivered: accepted - queued - letters,
+            queued,
+            dropped: Vec::new(),
+            dead_lettered: vec![("invalid".into(), letters)],
+        };
+    OverviewPage {
         range: None,
-        pipeline_problems: vec![Problem {
-            state: State::Waiting,
+        pipeline_problems: vec![HealthProblem {
+            state: DisplayState::Waiting,
             component: Some("otelcol.exporter.otlphttp.loki".into()),
             message:
                 "cannot connect to loki:3100: connection refused; 1.2M items queued, next retry in 12 s"
@@ -180,9 +185,9 @@ fn overview(frame: &Frame) -> Overview {
     }
 }
 
-fn node(id: &str, rate: Option<f64>, sends_to: &[&str]) -> Node {
+fn node(id: &str, rate: Option<f64>, sends_to: &[&str]) -> PipelineNode {
     let (name, label) = id.rsplit_once('.').unwrap_or((id, ""));
-    Node {
+    PipelineNode {
         id: id.into(),
         local: id.into(),
         name: name.into(),
@@ -190,11 +195,11 @@ fn node(id: &str, rate: Option<f64>, sends_to: &[&str]) -> Node {
         message: "started component".into(),
         rate,
         sends_to: sends_to.iter().map(|to| (*to).into()).collect(),
-        ..Node::default()
+        ..PipelineNode::default()
     }
 }
 
-fn shop() -> Pipeline {
+fn shop() -> PipelinePage {
     let mut nodes = vec![
         node(
             "discovery.kubernetes.pods",
@@ -251,18 +256,18 @@ fn shop() -> Pipeline {
         node("otelcol.exporter.otlphttp.loki", Some(4200.0), &[]),
         node("logging", None, &[]),
     ];
-    nodes[13].state = State::Waiting;
+    nodes[13].state = DisplayState::Waiting;
     nodes[13].message = "cannot connect to loki:3100".into();
-    nodes[6].state = State::Bad;
+    nodes[6].state = DisplayState::Bad;
     nodes[8].modules = vec!["loki.process.parse".into()];
-    Pipeline {
+    PipelinePage {
         nodes,
-        ..Pipeline::default()
+        ..PipelinePage::default()
     }
 }
 
 /// Generates components in pipelines of five.
-fn many(count: usize) -> Pipeline {
+fn many(count: usize) -> PipelinePage {
     let names = [
         "discovery.relabel",
         "prometheus.scrape",
@@ -275,16 +280,16 @@ fn many(count: usize) -> Pipeline {
         4 => node(&id(number), Some(1200.0), &[]),
         _ => node(&id(number), Some(1200.0), &[&id(number + 1)]),
     });
-    Pipeline {
+    PipelinePage {
         nodes: nodes.collect(),
-        ..Pipeline::default()
+        ..PipelinePage::default()
     }
 }
 
-fn component(frame: &Frame) -> ComponentDetails {
-    let text = |text: &str| Value::Text(text.into());
-    let attribute = |name: &str, value| Statement::Attribute(name.into(), value);
-    let neighbour = |id: &str, state| Neighbour {
+fn component(frame: &PageContext) -> ComponentDetails {
+    let text = |text: &str| DisplayValue::Text(text.into());
+    let attribute = |name: &str, value| DisplayStatement::Attribute(name.into(), value);
+    let neighbour = |id: &str, state| RelatedComponent {
         id: id.into(),
         local: id.into(),
         state,
@@ -301,7 +306,7 @@ fn component(frame: &Frame) -> ComponentDetails {
             attribute("url", text(&format!("http://10.0.4.{number}:9090/metrics"))),
             attribute(
                 "labels",
-                Value::Object(vec![
+                DisplayValue::Object(vec![
                     ("app".into(), text("<b>shop</b>")),
                     ("pod".into(), text(&format!("shop-{number}"))),
                 ]),
@@ -315,7 +320,7 @@ fn component(frame: &Frame) -> ComponentDetails {
                 text("cannot connect to 10.0.4.3:9090: connection refused"),
             ));
         }
-        Statement::Block {
+        DisplayStatement::Block {
             name: "target".into(),
             label: String::new(),
             body,
@@ -326,22 +331,22 @@ fn component(frame: &Frame) -> ComponentDetails {
         name: "prometheus.scrape".into(),
         purpose: "Scrapes targets and forwards their metrics.".into(),
         health: vec![
-            change(760, State::Good, "started component"),
-            change(900, State::Bad, "cannot resolve consul"),
-            change(2000, State::Good, "started component"),
+            change(760, DisplayState::Good, "started component"),
+            change(900, DisplayState::Bad, "cannot resolve consul"),
+            change(2000, DisplayState::Good, "started component"),
         ],
         rates: vec![("metrics".into(), 18_400.0)],
         refers_to: vec![
-            neighbour("discovery.relabel.shop", State::Good),
-            neighbour("prometheus.relabel.trim", State::Good),
+            neighbour("discovery.relabel.shop", DisplayState::Good),
+            neighbour("prometheus.relabel.trim", DisplayState::Good),
         ],
         arguments: vec![
             attribute(
                 "targets",
-                Value::Array(
+                DisplayValue::Array(
                     (1..12)
                         .map(|number| {
-                            Value::Object(vec![(
+                            DisplayValue::Object(vec![(
                                 "__address__".into(),
                                 text(&format!("10.0.4.{number}:9090")),
                             )])
@@ -350,12 +355,12 @@ fn component(frame: &Frame) -> ComponentDetails {
                 ),
             ),
             attribute("scrape_interval", text("15s")),
-            Statement::Block {
+            DisplayStatement::Block {
                 name: "basic_auth".into(),
                 label: String::new(),
                 body: vec![
                     attribute("username", text("me")),
-                    attribute("password", Value::Opaque("(secret)".into())),
+                    attribute("password", DisplayValue::Opaque("(secret)".into())),
                 ],
             },
         ],
@@ -365,9 +370,9 @@ fn component(frame: &Frame) -> ComponentDetails {
     }
 }
 
-fn queues(frame: &Frame) -> Queues {
+fn queues(frame: &PageContext) -> QueuesPage {
     let ago = |seconds| frame.now - Duration::from_secs(seconds);
-    let queue = |destination: &str, signal: &str, tenant: &str, items: u64| Queue {
+    let queue = |destination: &str, signal: &str, tenant: &str, items: u64| QueueRow {
         destination: destination.into(),
         signal: signal.into(),
         tenant: tenant.into(),
@@ -376,7 +381,7 @@ fn queues(frame: &Frame) -> Queues {
         oldest: Some(ago(items / 2000)),
         items_rate: items as f64 / 900.0,
         bytes_rate: items as f64 / 10.0,
-        ..Queue::default()
+        ..QueueRow::default()
     };
     let mut away = queue("otelcol.exporter.otlphttp.loki", "logs", "shop", 1_204_000);
     away.used = Some(0.41);
@@ -397,7 +402,7 @@ fn queues(frame: &Frame) -> Queues {
         words: words.into(),
         refused: ago(3000),
     };
-    Queues {
+    QueuesPage {
         queues: vec![
             away,
             queue("otelcol.exporter.otlphttp.tempo", "traces", "shop", 0),
@@ -422,8 +427,8 @@ fn queues(frame: &Frame) -> Queues {
     }
 }
 
-fn live() -> Live {
-    Live {
+fn live() -> LivePage {
+    LivePage {
         is_allowed: true,
         components: shop()
             .nodes
@@ -431,11 +436,11 @@ fn live() -> Live {
             .filter(|node| node.rate.is_some())
             .map(|node| node.id)
             .collect(),
-        ..Live::default()
+        ..LivePage::default()
     }
 }
 
-fn missing() -> Missing {
+fn missing() -> MissingDataPage {
     let labels = |address: &str, app: &str| {
         vec![
             ("__address__".into(), address.into()),
@@ -443,18 +448,18 @@ fn missing() -> Missing {
             ("namespace".into(), "prod".into()),
         ]
     };
-    let rule = |number, action: &str, dropped| Step {
+    let rule = |number, action: &str, dropped| RelabelStep {
         number,
-        rule: vec![Statement::Block {
+        rule: vec![DisplayStatement::Block {
             name: "rule".into(),
             label: String::new(),
             body: vec![
-                Statement::Attribute(
+                DisplayStatement::Attribute(
                     "source_labels".into(),
-                    Value::Array(vec![Value::Text("app".into())]),
+                    DisplayValue::Array(vec![DisplayValue::Text("app".into())]),
                 ),
-                Statement::Attribute("regex".into(), Value::Text("shop|bank".into())),
-                Statement::Attribute("action".into(), Value::Text(action.into())),
+                DisplayStatement::Attribute("regex".into(), DisplayValue::Text("shop|bank".into())),
+                DisplayStatement::Attribute("action".into(), DisplayValue::Text(action.into())),
             ],
         }],
         changed: if dropped {
@@ -464,7 +469,7 @@ fn missing() -> Missing {
         },
         dropped,
     };
-    Missing {
+    MissingDataPage {
         recent: Vec::new(),
         query: "10.0.4.3".into(),
         looked: 14,
@@ -472,7 +477,7 @@ fn missing() -> Missing {
             component: "discovery.kubernetes.pods".into(),
             labels: labels("10.0.4.3:9090", "till"),
         }],
-        relabelled: vec![Relabelled {
+        relabelled: vec![RelabelTrace {
             component: "discovery.relabel.shop".into(),
             labels: labels("10.0.4.3:9090", "till"),
             steps: vec![rule(1, "replace", false), rule(2, "keep", true)],
@@ -486,15 +491,15 @@ fn missing() -> Missing {
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
-fn owned(frame: &Frame) -> TraceOwner {
+fn owned(frame: &PageContext) -> TraceOwner {
     TraceOwner {
         now: Some("gateway-2".into()),
         before: Some(("gateway-4".into(), frame.now - Duration::from_secs(400))),
     }
 }
 
-fn trace(frame: &Frame) -> Missing {
-    let finding = |node: &str, component: &str, state: State, text: &str| Finding {
+fn trace(frame: &PageContext) -> MissingDataPage {
+    let finding = |node: &str, component: &str, state: DisplayState, text: &str| TraceFinding {
         node: node.into(),
         component: component.into(),
         state,
@@ -505,35 +510,35 @@ fn trace(frame: &Frame) -> Missing {
         finding(
             "",
             "",
-            State::Unknown,
+            DisplayState::Unknown,
             "Spans have been tracked since 2026-01-31 12:00:05 UTC.",
         ),
         finding(
             "",
             "otelcol.receiver.otlp.apps",
-            State::Good,
+            DisplayState::Good,
             "received 12 spans",
         ),
         finding(
             "gateway-2",
             "otelcol.processor.tail_sampling.errors",
-            State::Bad,
+            DisplayState::Bad,
             "did not sample it: no policy matched",
         ),
     ];
-    Missing {
+    MissingDataPage {
         query: TRACE.into(),
-        trace: Some(Traced {
+        trace: Some(TraceReport {
             findings,
             owner: Some(owned(frame)),
             silent: Vec::new(),
         }),
-        ..Missing::default()
+        ..MissingDataPage::default()
     }
 }
 
-fn cluster(frame: &Frame) -> Cluster {
-    let member = |number: u64| Member {
+fn cluster(frame: &PageContext) -> ClusterPage {
+    let member = |number: u64| MemberRow {
         name: format!("gateway-{number}"),
         address: format!("10.0.1.{number}:12345"),
         is_self: number == 1,
@@ -544,7 +549,7 @@ fn cluster(frame: &Frame) -> Cluster {
         memory: 12,
         rate: 1_500_000,
     };
-    Cluster {
+    ClusterPage {
         name: "prod".into(),
         members: (1..=3).map(member).collect(),
         faults: Vec::new(),

@@ -2,12 +2,12 @@
 
 use maud::{Markup, html};
 
-use crate::{Frame, State, frame::name, units};
+use crate::{DisplayState, PageContext, frame::name, units};
 
 /// The totals for one destination and signal: accepted = delivered + queued + dropped +
 /// dead-lettered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Account {
+pub struct DestinationAccount {
     /// The component ID, followed by `#endpoint` if it has several endpoints.
     pub destination: String,
     /// `logs`, `metrics`, `profiles` or `traces`.
@@ -30,7 +30,7 @@ const WIDTH: f64 = 200.0;
 /// Minimum width of a non-zero segment, so that it stays visible.
 const WIDTH_MIN: f64 = 2.0;
 
-impl Account {
+impl DestinationAccount {
     /// Returns the number of dropped items.
     pub fn lost(&self) -> u64 {
         sum(&self.dropped)
@@ -85,7 +85,7 @@ fn sum(items: &[(String, u64)]) -> u64 {
 }
 
 /// Renders the totals of all destinations.
-pub(crate) fn table(frame: &Frame, accounts: &[Account]) -> Markup {
+pub(crate) fn table(frame: &PageContext, accounts: &[DestinationAccount]) -> Markup {
     html! {
         div.scroll {
             table.accounts {
@@ -109,7 +109,7 @@ pub(crate) fn table(frame: &Frame, accounts: &[Account]) -> Markup {
     }
 }
 
-fn row(frame: &Frame, account: &Account) -> Markup {
+fn row(frame: &PageContext, account: &DestinationAccount) -> Markup {
     let id = account.destination.split('#').next().unwrap_or_default();
     let number = |items: u64, class: &str| {
         html! { td.number.(class).zero[items == 0] title=(units::whole(items)) { (units::short(items as f64)) } }
@@ -133,7 +133,7 @@ fn row(frame: &Frame, account: &Account) -> Markup {
             td {
                 // No green mark: the totals also add up while a destination is down.
                 @if account.balances() { "balanced" }
-                @else { (State::Unknown.mark()) " in flight" }
+                @else { (DisplayState::Unknown.mark()) " in flight" }
             }
         }
     }
@@ -145,13 +145,13 @@ mod tests {
 
     #[test]
     fn totals_balance_only_if_they_add_up() {
-        let mut account = Account {
+        let mut account = DestinationAccount {
             accepted: 100,
             delivered: 90,
             queued: 4,
             dropped: vec![("queue_full".into(), 1), ("too_old".into(), 2)],
             dead_lettered: vec![("invalid".into(), 3)],
-            ..Account::default()
+            ..DestinationAccount::default()
         };
         assert!(account.balances());
         account.queued = 5;
@@ -160,11 +160,11 @@ mod tests {
 
     #[test]
     fn small_losses_stay_visible() {
-        let account = Account {
+        let account = DestinationAccount {
             accepted: 1_000_000,
             delivered: 999_999,
             dropped: vec![("queue_full".into(), 1)],
-            ..Account::default()
+            ..DestinationAccount::default()
         };
         let bar = account.bar().into_string();
         assert!(bar.contains(r#"class="lost" x="198" width="2""#), "{bar}");

@@ -11,7 +11,7 @@ use crate::{flame, missing::Labels, trace, units, value::labels};
 
 /// A batch that passed through a component.
 #[derive(Clone, Debug)]
-pub struct Batch {
+pub struct BatchView {
     /// When it was observed.
     pub at: SystemTime,
     /// The tenant, which may be empty.
@@ -21,27 +21,27 @@ pub struct Batch {
     /// The number of log records, samples, profiles or spans.
     pub items: u64,
     /// The first items of the batch.
-    pub content: Content,
+    pub content: BatchContent,
 }
 
 /// Items of a batch.
 #[derive(Clone, Debug)]
-pub enum Content {
+pub enum BatchContent {
     /// Log lines.
-    Lines(Vec<Line>),
+    Lines(Vec<LogLine>),
     /// Samples.
-    Samples(Vec<Sample>),
+    Samples(Vec<SampleView>),
     /// Spans of any number of traces.
-    Spans(Vec<Span>),
+    Spans(Vec<SpanView>),
     /// Profiles.
-    Profiles(Vec<Profile>),
+    Profiles(Vec<ProfileView>),
     /// The reason why the content cannot be shown.
     Hidden(String),
 }
 
 /// A log line.
 #[derive(Clone, Debug, Default)]
-pub struct Line {
+pub struct LogLine {
     /// The timestamp in Unix nanoseconds.
     pub time: u64,
     /// The severity, such as `ERROR`. It may be empty.
@@ -54,7 +54,7 @@ pub struct Line {
 
 /// A metric sample.
 #[derive(Clone, Debug, Default)]
-pub struct Sample {
+pub struct SampleView {
     /// The timestamp in Unix nanoseconds.
     pub time: u64,
     /// The metric name.
@@ -67,7 +67,7 @@ pub struct Sample {
 
 /// A span of a trace.
 #[derive(Clone, Debug, Default)]
-pub struct Span {
+pub struct SpanView {
     /// The trace ID.
     pub trace: String,
     /// The span ID.
@@ -90,7 +90,7 @@ pub struct Span {
 
 /// A profile.
 #[derive(Clone, Debug, Default)]
-pub struct Profile {
+pub struct ProfileView {
     /// Its labels.
     pub labels: Labels,
     /// The sample type, such as `cpu`. It is empty if the format is not decoded.
@@ -100,12 +100,12 @@ pub struct Profile {
     /// Its size in bytes.
     pub size: u64,
     /// The call tree, under an unnamed root.
-    pub whole: Call,
+    pub whole: CallNode,
 }
 
 /// A node in a profile's call tree.
 #[derive(Clone, Debug, Default)]
-pub struct Call {
+pub struct CallNode {
     /// Its name; may be empty.
     pub name: String,
     /// The total value, including callees.
@@ -114,15 +114,15 @@ pub struct Call {
     pub calls: Vec<Self>,
 }
 
-impl Batch {
+impl BatchView {
     /// Renders the batch as a list item.
     pub fn render(&self) -> String {
         let shown = match &self.content {
-            Content::Lines(lines) => lines.len(),
-            Content::Samples(samples) => samples.len(),
-            Content::Spans(spans) => spans.len(),
-            Content::Profiles(profiles) => profiles.len(),
-            Content::Hidden(_) => 0,
+            BatchContent::Lines(lines) => lines.len(),
+            BatchContent::Samples(samples) => samples.len(),
+            BatchContent::Spans(spans) => spans.len(),
+            BatchContent::Profiles(profiles) => profiles.len(),
+            BatchContent::Hidden(_) => 0,
         } as u64;
         let batch = html! {
             li data-tenant=(self.tenant) {
@@ -132,11 +132,11 @@ impl Batch {
                     @if shown > 0 && shown < self.items { ", showing the first " (units::whole(shown)) }
                 }
                 @match &self.content {
-                    Content::Lines(lines) => @for line in lines { (line.draw()) },
-                    Content::Samples(samples) => @for sample in samples { (sample.draw()) },
-                    Content::Spans(spans) => (trace::draw(spans)),
-                    Content::Profiles(profiles) => @for profile in profiles { (flame::draw(profile)) },
-                    Content::Hidden(why) => p.item { (why) },
+                    BatchContent::Lines(lines) => @for line in lines { (line.draw()) },
+                    BatchContent::Samples(samples) => @for sample in samples { (sample.draw()) },
+                    BatchContent::Spans(spans) => (trace::draw(spans)),
+                    BatchContent::Profiles(profiles) => @for profile in profiles { (flame::draw(profile)) },
+                    BatchContent::Hidden(why) => p.item { (why) },
                 }
             }
         };
@@ -144,7 +144,7 @@ impl Batch {
     }
 }
 
-impl Line {
+impl LogLine {
     fn draw(&self) -> Markup {
         html! {
             div.item {
@@ -159,7 +159,7 @@ impl Line {
     }
 }
 
-impl Sample {
+impl SampleView {
     fn draw(&self) -> Markup {
         html! {
             div.item.sample {
@@ -176,18 +176,18 @@ mod tests {
 
     #[test]
     fn lines_and_labels_are_escaped() {
-        let line = Line {
+        let line = LogLine {
             time: 1_500_000_000,
             severity: "ERROR".into(),
             text: "</li><script>alert(1)</script>".into(),
             labels: vec![("app".into(), "<b>".into())],
         };
-        let batch = Batch {
+        let batch = BatchView {
             at: SystemTime::UNIX_EPOCH,
             tenant: "\"a".into(),
             signal: "logs".into(),
             items: 3,
-            content: Content::Lines(vec![line]),
+            content: BatchContent::Lines(vec![line]),
         };
         let item = batch.render();
         for expected in [

@@ -18,7 +18,7 @@ const SPANS: [u64; 6] = [60, 120, 300, 900, 1800, 3600];
 
 /// Values at equal intervals, oldest first.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct History(pub Vec<f64>);
+pub struct TimeSeries(pub Vec<f64>);
 
 /// A chart's time range and the number of values per point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Span {
     }
 }
 
-impl History {
+impl TimeSeries {
     /// Converts readings of a counter to per-second rates, each averaged over `window` intervals.
     pub fn rate(counter: &[u64], interval: Duration, window: usize) -> Self {
         let rate = |end: usize| {
@@ -157,7 +157,7 @@ mod tests {
     fn periodic_scrapes_have_a_steady_rate() {
         for period in [1, 6, 30] {
             let counter: Vec<u64> = (0..200).map(|at| at / period * period * 100).collect();
-            let rates = History::rate(&counter, INTERVAL, History::window_for(&counter, 12));
+            let rates = TimeSeries::rate(&counter, INTERVAL, TimeSeries::window_for(&counter, 12));
             assert!(
                 rates.0[60..].iter().all(|rate| *rate == 10.0),
                 "{period}: {rates:?}"
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn rate_falls_to_zero_after_the_window() {
         let counter: Vec<u64> = (0..40).map(|at| at.min(20)).collect();
-        let rates = History::rate(&counter, INTERVAL, History::window_for(&counter, 12));
+        let rates = TimeSeries::rate(&counter, INTERVAL, TimeSeries::window_for(&counter, 12));
         assert_eq!(rates.last(), 0.0);
     }
 
@@ -176,14 +176,14 @@ mod tests {
     fn short_spikes_survive_downsampling() {
         let mut values = vec![1.0; 360];
         values[100] = 90.0;
-        let history = History(values);
+        let history = TimeSeries(values);
         let span = Span::of(360, INTERVAL);
         assert_eq!(history.top(span), 90.0);
         assert_eq!(history.points(span).len(), 60);
         let drawn = history.draw(span, 90.0, "lines").into_string();
         assert!(drawn.contains("lines, maximum 90"), "{drawn}");
         assert!(
-            History::default()
+            TimeSeries::default()
                 .draw(span, 0.0, "x")
                 .into_string()
                 .contains("H120")

@@ -3,18 +3,18 @@
 use maud::{Markup, html};
 
 use crate::{
-    Frame, OwnerQuery, State,
-    frame::{Tab, nothing, verdict},
+    DisplayState, OwnerQuery, PageContext,
+    frame::{NavigationTab, nothing, verdict},
     units,
 };
 
 /// The cluster as this node sees it.
 #[derive(Clone, Debug, Default)]
-pub struct Cluster {
+pub struct ClusterPage {
     /// The dead letter's ID.
     pub name: String,
     /// The known members.
-    pub members: Vec<Member>,
+    pub members: Vec<MemberRow>,
     /// Problems that need attention.
     pub faults: Vec<String>,
     /// Observations that may be intentional.
@@ -27,7 +27,7 @@ pub struct Cluster {
 
 /// A member.
 #[derive(Clone, Debug, Default)]
-pub struct Member {
+pub struct MemberRow {
     /// The dead letter's ID.
     pub name: String,
     /// The gossip address.
@@ -51,9 +51,9 @@ pub struct Member {
 /// Number of digits shown of a configuration hash.
 const HASH_SHOWN: usize = 8;
 
-impl Cluster {
+impl ClusterPage {
     /// Renders the page. Without a cluster, it explains how to enable clustering.
-    pub fn render(cluster: Option<&Self>, frame: &Frame) -> String {
+    pub fn render(cluster: Option<&Self>, frame: &PageContext) -> String {
         let content = match cluster {
             Some(cluster) => cluster.content(frame),
             None => html! {
@@ -62,29 +62,32 @@ impl Cluster {
                      distribute targets and data among themselves."))
             },
         };
-        frame.page(Tab::Cluster, "Cluster", &content)
+        frame.page(NavigationTab::Cluster, "Cluster", &content)
     }
 
-    fn content(&self, frame: &Frame) -> Markup {
+    fn content(&self, frame: &PageContext) -> Markup {
         let active = self
             .members
             .iter()
             .filter(|member| member.state == "participant")
             .count();
         let (state, sentence) = match (self.faults.is_empty(), self.missing.len()) {
-            (false, _) => (State::Bad, "The cluster needs your attention.".to_owned()),
-            (true, 0) => (State::Good, format!("{active} nodes are active.")),
+            (false, _) => (
+                DisplayState::Bad,
+                "The cluster needs your attention.".to_owned(),
+            ),
+            (true, 0) => (DisplayState::Good, format!("{active} nodes are active.")),
             (true, 1) => (
-                State::Waiting,
+                DisplayState::Waiting,
                 format!("{active} nodes are active, and one is missing."),
             ),
             (true, many) => (
-                State::Waiting,
+                DisplayState::Waiting,
                 format!("{active} nodes are active, and {many} are missing."),
             ),
         };
         let total =
-            |part: fn(&Member) -> u64| crate::units::bytes(self.members.iter().map(part).sum());
+            |part: fn(&MemberRow) -> u64| crate::units::bytes(self.members.iter().map(part).sum());
         let more = html! {
             p { "Across all members: " (total(|member| member.owed)) " queued, " (total(|member| member.rate)) "/s throughput." }
             @if !self.name.is_empty() { p { "Cluster name: " (self.name) "." } }
@@ -110,12 +113,12 @@ impl Cluster {
     }
 }
 
-impl Member {
+impl MemberRow {
     fn row(&self) -> Markup {
         let (state, word) = match self.state.as_str() {
-            "participant" => (State::Good, "active"),
-            "viewer" => (State::Unknown, "joining"),
-            _ => (State::Waiting, "leaving"),
+            "participant" => (DisplayState::Good, "active"),
+            "viewer" => (DisplayState::Unknown, "joining"),
+            _ => (DisplayState::Waiting, "leaving"),
         };
         let hash = self
             .configuration

@@ -5,8 +5,8 @@ use std::time::SystemTime;
 use maud::{Markup, html};
 
 use crate::{
-    Account, Frame, State, Statement, account,
-    frame::{Tab, inline_code, name, nothing, verdict},
+    DestinationAccount, DisplayState, DisplayStatement, PageContext, account,
+    frame::{NavigationTab, inline_code, name, nothing, verdict},
     pipeline::trail,
     units, value,
 };
@@ -30,23 +30,23 @@ pub struct ComponentDetails {
     /// Items received per second, by signal.
     pub rates: Vec<(String, f64)>,
     /// The components that it references.
-    pub refers_to: Vec<Neighbour>,
+    pub refers_to: Vec<RelatedComponent>,
     /// The components that reference it.
-    pub referred_by: Vec<Neighbour>,
+    pub referred_by: Vec<RelatedComponent>,
     /// The IDs of the modules that it contains.
     pub modules: Vec<String>,
     /// The evaluated arguments.
-    pub arguments: Vec<Statement>,
+    pub arguments: Vec<DisplayStatement>,
     /// The component's source text.
-    pub source: Source,
+    pub source: SourceExcerpt,
     /// The exports.
-    pub exports: Vec<Statement>,
+    pub exports: Vec<DisplayStatement>,
     /// The debug information.
-    pub info: Vec<Statement>,
+    pub info: Vec<DisplayStatement>,
     /// The search terms for the debug information.
     pub search: String,
     /// The delivery totals, if it is a destination.
-    pub accounts: Vec<Account>,
+    pub accounts: Vec<DestinationAccount>,
     /// Whether it supports live debugging.
     pub can_be_watched: bool,
     /// Whether it supports "Try a change".
@@ -55,7 +55,7 @@ pub struct ComponentDetails {
 
 /// An excerpt of the configuration, with secrets redacted.
 #[derive(Clone, Debug, Default)]
-pub struct Source {
+pub struct SourceExcerpt {
     /// The file name.
     pub file: String,
     /// The number of the first line.
@@ -70,25 +70,25 @@ pub struct HealthChange {
     /// The time of the change.
     pub at: SystemTime,
     /// The new state.
-    pub state: State,
+    pub state: DisplayState,
     /// The health message.
     pub message: String,
 }
 
 /// A dependency or dependent.
 #[derive(Clone, Debug)]
-pub struct Neighbour {
+pub struct RelatedComponent {
     /// The component ID.
     pub id: String,
     /// The ID within its module.
     pub local: String,
     /// The health state.
-    pub state: State,
+    pub state: DisplayState,
 }
 
 impl ComponentDetails {
     /// Renders the page.
-    pub fn render(&self, frame: &Frame) -> String {
+    pub fn render(&self, frame: &PageContext) -> String {
         let content = html! {
             p.trail { (trail(frame, &self.module)) }
             (self.verdict(frame))
@@ -115,14 +115,14 @@ impl ComponentDetails {
             @if !self.source.text.is_empty() { (self.source.draw()) }
             @if self.health.len() > 1 { (self.history()) }
         };
-        frame.page(Tab::Pipeline, &self.id, &content)
+        frame.page(NavigationTab::Pipeline, &self.id, &content)
     }
 
-    fn verdict(&self, frame: &Frame) -> Markup {
+    fn verdict(&self, frame: &PageContext) -> Markup {
         let state = self
             .health
             .first()
-            .map_or(State::Unknown, |health| health.state);
+            .map_or(DisplayState::Unknown, |health| health.state);
         let more = html! {
             @if !self.purpose.is_empty() { p { (inline_code(&self.purpose)) " Reference: " code { "corten docs " (self.name) } } }
             @if let Some(health) = self.health.first() {
@@ -167,7 +167,7 @@ impl ComponentDetails {
     }
 }
 
-impl Source {
+impl SourceExcerpt {
     fn draw(&self) -> Markup {
         let last = self.line + self.text.lines().count().saturating_sub(1) as u32;
         html! {
@@ -194,7 +194,7 @@ impl Source {
     }
 }
 
-fn neighbours(frame: &Frame, title: &str, neighbours: &[Neighbour]) -> Markup {
+fn neighbours(frame: &PageContext, title: &str, neighbours: &[RelatedComponent]) -> Markup {
     html! {
         @if !neighbours.is_empty() {
             section {
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn source_lines_keep_their_numbers() {
-        let source = |text: &str| Source {
+        let source = |text: &str| SourceExcerpt {
             file: "a.alloy".into(),
             line: 12,
             text: text.into(),

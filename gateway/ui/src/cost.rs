@@ -5,15 +5,15 @@ use std::time::Duration;
 use maud::{Markup, html};
 
 use crate::{
-    Frame,
+    PageContext,
     chart::tenths,
-    frame::{Tab, nothing},
+    frame::{NavigationTab, nothing},
     units,
 };
 
 /// The data for the cost page.
 #[derive(Clone, Debug, Default)]
-pub struct Cost {
+pub struct CostPage {
     /// The time covered, at most one hour.
     pub lasted: Duration,
     /// The tables.
@@ -54,9 +54,9 @@ pub struct CostEntry {
     pub rule: Option<String>,
 }
 
-impl Cost {
+impl CostPage {
     /// Renders the page.
-    pub fn render(&self, frame: &Frame) -> String {
+    pub fn render(&self, frame: &PageContext) -> String {
         let content = html! {
             h1 { "Cost" }
             @if self.parts.is_empty() {
@@ -70,7 +70,7 @@ impl Cost {
             }
             @for part in &self.parts { (part.table()) }
         };
-        frame.page(Tab::Cost, "Cost", &content)
+        frame.page(NavigationTab::Cost, "Cost", &content)
     }
 }
 
@@ -150,7 +150,7 @@ mod tests {
             more: 3,
             ..CostTable::default()
         };
-        let cost = Cost {
+        let cost = CostPage {
             lasted: Duration::from_secs(1800),
             parts: vec![part],
         };
@@ -166,7 +166,7 @@ mod tests {
             assert!(page.contains(expected), "{expected}: {page}");
         }
         assert!(
-            Cost::default()
+            CostPage::default()
                 .render(&frame())
                 .contains("No destination has received")
         );

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use maud::{Markup, html};
 
 use crate::{
-    batch::{Call, Profile},
+    batch::{CallNode, ProfileView},
     chart::tenths,
     units,
     value::labels,
@@ -30,7 +30,7 @@ const COLOURS: usize = 4;
 /// Number of functions in the text summary.
 const NAMED: usize = 3;
 
-pub(crate) fn draw(profile: &Profile) -> Markup {
+pub(crate) fn draw(profile: &ProfileView) -> Markup {
     let whole = &profile.whole;
     let mut boxes = Vec::new();
     let mut left = 0.0;
@@ -60,23 +60,29 @@ pub(crate) fn draw(profile: &Profile) -> Markup {
 }
 
 /// A frame with its position.
-struct Placed<'a> {
-    call: &'a Call,
+struct PlacedFrame<'a> {
+    call: &'a CallNode,
     left: f64,
     width: f64,
     depth: usize,
 }
 
-fn width(call: &Call, whole: u64) -> f64 {
+fn width(call: &CallNode, whole: u64) -> f64 {
     call.value as f64 / whole.max(1) as f64 * WIDTH
 }
 
-fn place<'a>(call: &'a Call, whole: u64, left: f64, depth: usize, boxes: &mut Vec<Placed<'a>>) {
+fn place<'a>(
+    call: &'a CallNode,
+    whole: u64,
+    left: f64,
+    depth: usize,
+    boxes: &mut Vec<PlacedFrame<'a>>,
+) {
     let width = width(call, whole);
     if width < WIDTH_MIN || depth == DEPTH_MAX {
         return;
     }
-    boxes.push(Placed {
+    boxes.push(PlacedFrame {
         call,
         left,
         width,
@@ -89,7 +95,7 @@ fn place<'a>(call: &'a Call, whole: u64, left: f64, depth: usize, boxes: &mut Ve
     }
 }
 
-impl Placed<'_> {
+impl PlacedFrame<'_> {
     fn draw(&self, unit: &str, whole: u64) -> Markup {
         let name = named(&self.call.name);
         // The package path is the least informative part.
@@ -123,7 +129,7 @@ fn named(name: &str) -> &str {
 }
 
 /// Lists the functions with the highest self values.
-fn most(whole: &Call) -> String {
+fn most(whole: &CallNode) -> String {
     let (mut own, mut open) = (HashMap::<&str, u64>::new(), vec![whole]);
     while let Some(call) = open.pop() {
         let inside = call.calls.iter().map(|call| call.value).sum::<u64>();
@@ -152,7 +158,7 @@ mod tests {
 
     #[test]
     fn frame_width_is_proportional_to_value() {
-        let call = |name: &str, value, calls| Call {
+        let call = |name: &str, value, calls| CallNode {
             name: name.into(),
             value,
             calls,
@@ -161,11 +167,11 @@ mod tests {
             call("a/<read>", 30, Vec::new()),
             call("b/write", 50, Vec::new()),
         ];
-        let profile = Profile {
+        let profile = ProfileView {
             kind: "cpu".into(),
             unit: "nanoseconds".into(),
             whole: call("", 100, vec![call("main", 100, inner)]),
-            ..Profile::default()
+            ..ProfileView::default()
         };
         let page = draw(&profile).into_string();
         for expected in [

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use maud::{DOCTYPE, Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::{State, units};
+use crate::{DisplayState, units};
 
 /// Characters to percent-encode in a URL path.
 const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
@@ -17,7 +17,7 @@ const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
 
 /// A static file.
 #[derive(Clone, Copy, Debug)]
-pub struct Asset {
+pub struct StaticAsset {
     /// The file name under `assets/`.
     pub name: &'static str,
     /// Its content type.
@@ -27,19 +27,19 @@ pub struct Asset {
 }
 
 /// Returns all static files.
-pub fn assets() -> &'static [Asset] {
-    const ASSETS: &[Asset] = &[
-        Asset {
+pub fn assets() -> &'static [StaticAsset] {
+    const ASSETS: &[StaticAsset] = &[
+        StaticAsset {
             name: "style.css",
             kind: "text/css; charset=utf-8",
             text: include_str!("../assets/style.css"),
         },
-        Asset {
+        StaticAsset {
             name: "script.js",
             kind: "text/javascript; charset=utf-8",
             text: include_str!("../assets/script.js"),
         },
-        Asset {
+        StaticAsset {
             name: "icon.svg",
             kind: "image/svg+xml",
             text: include_str!("../assets/icon.svg"),
@@ -50,7 +50,7 @@ pub fn assets() -> &'static [Asset] {
 
 /// The context that every page is rendered with.
 #[derive(Clone, Debug)]
-pub struct Frame {
+pub struct PageContext {
     /// The path prefix. It is empty, or has a leading slash and no trailing slash.
     pub prefix: String,
     /// The hostname.
@@ -63,7 +63,7 @@ pub struct Frame {
 
 /// The navigation tabs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tab {
+pub(crate) enum NavigationTab {
     Overview,
     Pipeline,
     Queues,
@@ -73,17 +73,17 @@ pub(crate) enum Tab {
     Cluster,
 }
 
-const TABS: [(Tab, &str, &str); 7] = [
-    (Tab::Overview, "Overview", "/"),
-    (Tab::Pipeline, "Pipeline", "/graph"),
-    (Tab::Queues, "Queues", "/queues"),
-    (Tab::Live, "Live", "/live"),
-    (Tab::Missing, "Why missing?", "/missing"),
-    (Tab::Cost, "Cost", "/cost"),
-    (Tab::Cluster, "Cluster", "/clustering"),
+const TABS: [(NavigationTab, &str, &str); 7] = [
+    (NavigationTab::Overview, "Overview", "/"),
+    (NavigationTab::Pipeline, "Pipeline", "/graph"),
+    (NavigationTab::Queues, "Queues", "/queues"),
+    (NavigationTab::Live, "Live", "/live"),
+    (NavigationTab::Missing, "Why missing?", "/missing"),
+    (NavigationTab::Cost, "Cost", "/cost"),
+    (NavigationTab::Cluster, "Cluster", "/clustering"),
 ];
 
-impl Tab {
+impl NavigationTab {
     /// Whether the tab's pages refresh as a whole by default. The others show query results or
     /// refresh only a part.
     fn is_fresh(self) -> bool {
@@ -91,7 +91,7 @@ impl Tab {
     }
 }
 
-impl Frame {
+impl PageContext {
     /// Returns the URL of a page.
     pub(crate) fn link(&self, path: &str) -> String {
         format!("{}{path}", self.prefix)
@@ -151,20 +151,20 @@ impl Frame {
             h1 { (sentence) }
             p { a href=(self.link("/graph")) { "All components" } }
         };
-        self.page(Tab::Pipeline, "Not found", &content)
+        self.page(NavigationTab::Pipeline, "Not found", &content)
     }
 
     /// Renders a complete page.
-    pub(crate) fn page(&self, tab: Tab, title: &str, content: &Markup) -> String {
+    pub(crate) fn page(&self, tab: NavigationTab, title: &str, content: &Markup) -> String {
         self.layout(tab, title, content, tab.is_fresh())
     }
 
     /// Renders a page that never refreshes, because a refresh would discard its form and result.
-    pub(crate) fn form_page(&self, tab: Tab, title: &str, content: &Markup) -> String {
+    pub(crate) fn form_page(&self, tab: NavigationTab, title: &str, content: &Markup) -> String {
         self.layout(tab, title, content, false)
     }
 
-    fn layout(&self, tab: Tab, title: &str, content: &Markup, refreshes: bool) -> String {
+    fn layout(&self, tab: NavigationTab, title: &str, content: &Markup, refreshes: bool) -> String {
         let page = html! {
             (DOCTYPE)
             html lang="en" {
@@ -222,7 +222,7 @@ pub(crate) fn nothing(text: &str) -> Markup {
 }
 
 /// Renders a status banner with an icon and a headline.
-pub(crate) fn verdict(state: State, sentence: &str, more: &Markup) -> Markup {
+pub(crate) fn verdict(state: DisplayState, sentence: &str, more: &Markup) -> Markup {
     html! {
         section.verdict.(state.class()) {
             (state.mark())
@@ -237,8 +237,8 @@ pub(crate) mod tests {
     use super::*;
 
     /// A frame for tests.
-    pub(crate) fn frame() -> Frame {
-        Frame {
+    pub(crate) fn frame() -> PageContext {
+        PageContext {
             prefix: "/ui".into(),
             node: "<node>".into(),
             version: "1".into(),
@@ -254,7 +254,7 @@ pub(crate) mod tests {
             "{page}"
         );
         assert!(
-            crate::Pipeline::default()
+            crate::PipelinePage::default()
                 .render(&frame())
                 .contains("data-fresh")
         );
@@ -262,7 +262,7 @@ pub(crate) mod tests {
 
     #[test]
     fn all_urls_use_the_prefix() {
-        let page = frame().page(Tab::Overview, "<title>", &html! {});
+        let page = frame().page(NavigationTab::Overview, "<title>", &html! {});
         for name in ["href=\"", "src=\""] {
             for rest in page.split(name).skip(1) {
                 assert!(rest.starts_with("/ui/") || rest.starts_with('#'), "{rest}");

@@ -17,7 +17,7 @@ const SWEEPS: usize = 6;
 
 /// The positions of all nodes and edges.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Layout {
+pub(crate) struct GraphLayout {
     pub(crate) width: f64,
     pub(crate) height: f64,
     /// The upper left corner of each node.
@@ -28,7 +28,7 @@ pub(crate) struct Layout {
 
 /// A slot in a column, for a node or a crossing edge.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct ColumnSlot {
     column: usize,
     height: f64,
     /// The vertical centre.
@@ -36,11 +36,11 @@ struct Place {
 }
 
 /// Lays out a graph with this many nodes and these edges.
-pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
+pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> GraphLayout {
     let columns = columns(nodes, edges);
-    let mut places: Vec<Place> = columns
+    let mut places: Vec<ColumnSlot> = columns
         .iter()
-        .map(|column| Place {
+        .map(|column| ColumnSlot {
             column: *column,
             height: HEIGHT,
             y: 0.0,
@@ -53,7 +53,7 @@ pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
             let mut way = vec![*from];
             for column in columns[*from] + 1..columns[*to] {
                 way.push(places.len());
-                places.push(Place {
+                places.push(ColumnSlot {
                     column,
                     height: PASSING,
                     y: 0.0,
@@ -73,7 +73,7 @@ pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
     let through = |way: &Vec<usize>| {
         let last = way.len() - 1;
         let point = |(number, place): (usize, &usize)| {
-            let Place { column, y, .. } = places[*place];
+            let ColumnSlot { column, y, .. } = places[*place];
             match number {
                 0 => vec![(x(column) + WIDTH, y)],
                 _ if number == last => vec![(x(column), y)],
@@ -86,7 +86,7 @@ pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
         .iter()
         .max()
         .map_or(0.0, |column| x(*column) + WIDTH);
-    Layout {
+    GraphLayout {
         width: last,
         height: (height - GAP).max(0.0),
         nodes: places[..nodes]
@@ -162,7 +162,7 @@ impl Neighbours {
 }
 
 /// Positions a subgraph's slots vertically, starting at `top`. Returns its bottom edge.
-fn arrange(places: &mut [Place], neighbours: &Neighbours, group: &[usize], top: f64) -> f64 {
+fn arrange(places: &mut [ColumnSlot], neighbours: &Neighbours, group: &[usize], top: f64) -> f64 {
     let last = group
         .iter()
         .map(|place| places[*place].column)
@@ -212,7 +212,7 @@ fn arrange(places: &mut [Place], neighbours: &Neighbours, group: &[usize], top: 
 
 /// Places a column's slots as close to their preferred positions as their order and heights allow.
 /// This is a least-squares fit by the pool-adjacent-violators algorithm.
-fn spread(places: &mut [Place], column: &[usize], wishes: Option<&[f64]>) {
+fn spread(places: &mut [ColumnSlot], column: &[usize], wishes: Option<&[f64]>) {
     let mut offset = 0.0;
     let mut offsets = Vec::with_capacity(column.len());
     for (number, place) in column.iter().enumerate() {
@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn empty_and_cyclic_graphs_are_laid_out() {
-        assert_eq!(layout(0, &[]), Layout::default());
+        assert_eq!(layout(0, &[]), GraphLayout::default());
         let circle = layout(2, &[(0, 1), (1, 0)]);
         assert_eq!((circle.nodes.len(), circle.edges.len()), (2, 2));
         assert_eq!(layout(1, &[(0, 0)]).nodes.len(), 1);

@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 
 use crate::{
-    Frame,
-    frame::{Tab, name, nothing},
+    PageContext,
+    frame::{NavigationTab, name, nothing},
     missing::Labels,
     pipeline::trail,
     units,
@@ -13,7 +13,7 @@ use crate::{
 
 /// The data for the live debugging page.
 #[derive(Clone, Debug, Default)]
-pub struct Live {
+pub struct LivePage {
     /// Whether live debugging is enabled.
     pub is_allowed: bool,
     /// The ID of the selected component, or empty if there is none.
@@ -40,9 +40,9 @@ const SHARES: [(&str, &str); 3] = [
     ("0.01", "one in a hundred"),
 ];
 
-impl Live {
+impl LivePage {
     /// Renders the page.
-    pub fn render(&self, frame: &Frame) -> String {
+    pub fn render(&self, frame: &PageContext) -> String {
         let content = html! {
             @if self.component.is_empty() {
                 h1 { "Live" }
@@ -65,11 +65,11 @@ impl Live {
                 (None, true, component) => (watch(frame, component)),
             }
         };
-        frame.page(Tab::Live, "Live", &content)
+        frame.page(NavigationTab::Live, "Live", &content)
     }
 }
 
-fn choice(frame: &Frame, title: &str, ids: &[String]) -> Markup {
+fn choice(frame: &PageContext, title: &str, ids: &[String]) -> Markup {
     html! {
         @if !ids.is_empty() {
             h2 { (title) }
@@ -114,7 +114,7 @@ fn forbidden() -> Markup {
     }
 }
 
-fn watch(frame: &Frame, component: &str) -> Markup {
+fn watch(frame: &PageContext, component: &str) -> Markup {
     let stream = frame.stream(component);
     html! {
         form.search #watch data-stream=(frame.watch(component)) {
@@ -139,10 +139,10 @@ mod tests {
 
     #[test]
     fn only_data_requires_live_debugging() {
-        let mut live = Live {
+        let mut live = LivePage {
             component: "discovery.dns.a".into(),
             targets: Some(vec![vec![("app".into(), "<b>".into())]]),
-            ..Live::default()
+            ..LivePage::default()
         };
         let page = live.render(&frame());
         assert!(

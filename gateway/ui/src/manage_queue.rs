@@ -4,8 +4,8 @@ use maud::{Markup, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::{
-    Frame,
-    frame::{Tab, name},
+    PageContext,
+    frame::{NavigationTab, name},
     units,
 };
 
@@ -42,7 +42,7 @@ pub struct PlannedChange {
 }
 
 /// The link to the page of a queue.
-pub(crate) fn link(frame: &Frame, destination: &str, signal: &str, tenant: &str) -> String {
+pub(crate) fn link(frame: &PageContext, destination: &str, signal: &str, tenant: &str) -> String {
     let [destination, tenant] =
         [destination, tenant].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
     frame.link(&format!(
@@ -52,7 +52,7 @@ pub(crate) fn link(frame: &Frame, destination: &str, signal: &str, tenant: &str)
 
 impl ManageQueue {
     /// Renders the page.
-    pub fn render(&self, frame: &Frame) -> String {
+    pub fn render(&self, frame: &PageContext) -> String {
         let amount = format!(
             "{} ({})",
             units::items(self.items, &self.signal),
@@ -68,11 +68,11 @@ impl ManageQueue {
             }
             p { a href=(frame.link("/queues")) { "Back to all queues" } }
         };
-        frame.page(Tab::Queues, "Manage a queue", &content)
+        frame.page(NavigationTab::Queues, "Manage a queue", &content)
     }
 
     /// The forms only request a plan, so submitting one changes nothing.
-    fn forms(&self, frame: &Frame) -> Markup {
+    fn forms(&self, frame: &PageContext) -> Markup {
         let form = |operation: &str, title: &str, field: Markup| {
             html! {
                 h2 { (title) }
@@ -101,7 +101,7 @@ impl ManageQueue {
         }
     }
 
-    fn confirmation(frame: &Frame, plan: &PlannedChange, amount: &str) -> Markup {
+    fn confirmation(frame: &PageContext, plan: &PlannedChange, amount: &str) -> Markup {
         let path = format!(
             "/queues/manage/{}?{}&confirm=true",
             plan.operation, plan.query

@@ -4,8 +4,8 @@
 use maud::{Markup, html};
 
 use crate::{
-    Frame, State, Statement, Traced,
-    frame::{Tab, name, verdict},
+    DisplayState, DisplayStatement, PageContext, TraceReport,
+    frame::{NavigationTab, name, verdict},
     units,
     value::{code, labels, moment},
 };
@@ -15,7 +15,7 @@ pub type Labels = Vec<(String, String)>;
 
 /// A search and its results.
 #[derive(Clone, Debug, Default)]
-pub struct Missing {
+pub struct MissingDataPage {
     /// The search terms.
     pub query: String,
     /// The number of components that were searched.
@@ -23,7 +23,7 @@ pub struct Missing {
     /// The matching discovered targets.
     pub found: Vec<DiscoveredTarget>,
     /// The matching label sets with the effect of their relabel rules.
-    pub relabelled: Vec<Relabelled>,
+    pub relabelled: Vec<RelabelTrace>,
     /// The matching targets that are scraped or read.
     pub asked: Vec<ScrapedTarget>,
     /// The matching metrics and services that reached a destination in the last hour.
@@ -31,7 +31,7 @@ pub struct Missing {
     /// Whether the results were truncated.
     pub is_cut: bool,
     /// The result of the trace lookup, if the query is a trace ID.
-    pub trace: Option<Traced>,
+    pub trace: Option<TraceReport>,
 }
 
 /// A metric or service whose data reached a destination.
@@ -56,24 +56,24 @@ pub struct DiscoveredTarget {
 
 /// A label set and the effect of one component's relabel rules on it.
 #[derive(Clone, Debug)]
-pub struct Relabelled {
+pub struct RelabelTrace {
     /// The ID of the relabel component.
     pub component: String,
     /// The labels before relabeling.
     pub labels: Labels,
     /// The rules that had an effect, in order.
-    pub steps: Vec<Step>,
+    pub steps: Vec<RelabelStep>,
     /// The labels after relabeling, or `None` if they were dropped.
     pub output: Option<Labels>,
 }
 
 /// The effect of one relabel rule.
 #[derive(Clone, Debug)]
-pub struct Step {
+pub struct RelabelStep {
     /// The one-based number of the rule.
     pub number: usize,
     /// The rule.
-    pub rule: Vec<Statement>,
+    pub rule: Vec<DisplayStatement>,
     /// The labels that it changed, with their new values. `None` means that the label was removed.
     pub changed: Vec<(String, Option<String>)>,
     /// Whether it dropped the target.
@@ -90,7 +90,7 @@ pub struct ScrapedTarget {
     /// Its labels.
     pub labels: Labels,
     /// The health state.
-    pub state: State,
+    pub state: DisplayState,
     /// The time of the last scrape.
     pub last: String,
     /// The last error, if any.
@@ -99,9 +99,9 @@ pub struct ScrapedTarget {
     pub node: String,
 }
 
-impl Missing {
+impl MissingDataPage {
     /// Renders the page.
-    pub fn render(&self, frame: &Frame) -> String {
+    pub fn render(&self, frame: &PageContext) -> String {
         let content = html! {
             h1 { "Why is it missing?" }
             form.search.wide role="search" {
@@ -127,46 +127,52 @@ impl Missing {
                 @if self.is_cut { p.note { "Some results are not shown. Refine the search to see them." } }
             }
         };
-        frame.page(Tab::Missing, "Why is it missing?", &content)
+        frame.page(NavigationTab::Missing, "Why is it missing?", &content)
     }
 
     /// Returns the headline.
-    pub(crate) fn sentence(&self) -> (State, String) {
+    pub(crate) fn sentence(&self) -> (DisplayState, String) {
         let dropped = self.relabelled.iter().find(|way| way.output.is_none());
-        let rule = |way: &Relabelled| way.steps.last().map_or(0, |step| step.number);
-        let down = self.asked.iter().find(|asked| asked.state == State::Bad);
+        let rule = |way: &RelabelTrace| way.steps.last().map_or(0, |step| step.number);
+        let down = self
+            .asked
+            .iter()
+            .find(|asked| asked.state == DisplayState::Bad);
         match (down, self.asked.first(), dropped) {
-            (Some(down), _, _) => (State::Bad, format!("The scrape is failing: {}", down.error)),
-            (_, Some(asked), _) if asked.state == State::Good => {
+            (Some(down), _, _) => (
+                DisplayState::Bad,
+                format!("The scrape is failing: {}", down.error),
+            ),
+            (_, Some(asked), _) if asked.state == DisplayState::Good => {
                 let text = "The target is healthy. If its data is missing, check its destination's \
                      queue.";
-                (State::Good, text.to_owned())
+                (DisplayState::Good, text.to_owned())
             }
             (_, Some(asked), _) if !asked.node.is_empty() => (
-                State::Unknown,
+                DisplayState::Unknown,
                 format!(
                     "The target is scraped by the cluster member {}. Search on that node.",
                     asked.node
                 ),
             ),
             (_, Some(_), _) => (
-                State::Unknown,
+                DisplayState::Unknown,
                 "The target has not been scraped yet.".to_owned(),
             ),
             (_, _, Some(way)) => (
-                State::Bad,
+                DisplayState::Bad,
                 format!("Rule {} of {} drops it.", rule(way), way.component),
             ),
             _ if !self.recent.is_empty() => {
                 let text = "Matching data reaches a destination. If it is missing there, check the destination's queue.";
-                (State::Good, text.to_owned())
+                (DisplayState::Good, text.to_owned())
             }
             _ if !self.found.is_empty() || !self.relabelled.is_empty() => (
-                State::Bad,
+                DisplayState::Bad,
                 "The target was discovered, but no component scrapes it.".to_owned(),
             ),
             _ => (
-                State::Unknown,
+                DisplayState::Unknown,
                 "No matching target or recent data was found.".to_owned(),
             ),
         }
@@ -198,7 +204,7 @@ impl Missing {
         }
     }
 
-    fn found(&self, frame: &Frame) -> Markup {
+    fn found(&self, frame: &PageContext) -> Markup {
         html! {
             @if !self.found.is_empty() {
                 h2 { "Discovery" }
@@ -211,7 +217,7 @@ impl Missing {
         }
     }
 
-    fn relabelled(&self, frame: &Frame) -> Markup {
+    fn relabelled(&self, frame: &PageContext) -> Markup {
         html! {
             @if !self.relabelled.is_empty() {
                 h2 { "Relabeling" }
@@ -222,8 +228,8 @@ impl Missing {
                             div { (labels(&way.labels)) }
                             @for step in &way.steps { (step.draw()) }
                             @match &way.output {
-                                Some(output) => div { (State::Good.mark()) " kept as " (labels(output)) },
-                                None => div { (State::Bad.mark()) " dropped" },
+                                Some(output) => div { (DisplayState::Good.mark()) " kept as " (labels(output)) },
+                                None => div { (DisplayState::Bad.mark()) " dropped" },
                             }
                         }
                     }
@@ -232,7 +238,7 @@ impl Missing {
         }
     }
 
-    fn asked(&self, frame: &Frame) -> Markup {
+    fn asked(&self, frame: &PageContext) -> Markup {
         html! {
             @if !self.asked.is_empty() {
                 h2 { "Scrape" }
@@ -254,7 +260,7 @@ impl Missing {
     }
 }
 
-impl Step {
+impl RelabelStep {
     fn draw(&self) -> Markup {
         html! {
             details.step open[self.dropped] {
@@ -282,9 +288,9 @@ mod tests {
 
     #[test]
     fn headline_reflects_the_furthest_stage() {
-        let mut missing = Missing {
+        let mut missing = MissingDataPage {
             query: "shop".into(),
-            ..Missing::default()
+            ..MissingDataPage::default()
         };
         assert!(missing.sentence().1.contains("No matching target"));
         missing.recent.push(RecentData {
@@ -292,20 +298,20 @@ mod tests {
             signal: "logs".into(),
             items: 2,
         });
-        assert_eq!(missing.sentence().0, State::Good);
+        assert_eq!(missing.sentence().0, DisplayState::Good);
         missing.recent.clear();
         missing.found.push(DiscoveredTarget {
             component: "discovery.dns.a".into(),
             labels: Vec::new(),
         });
         assert!(missing.sentence().1.contains("no component scrapes it"));
-        let step = Step {
+        let step = RelabelStep {
             number: 2,
             rule: Vec::new(),
             changed: Vec::new(),
             dropped: true,
         };
-        missing.relabelled.push(Relabelled {
+        missing.relabelled.push(RelabelTrace {
             component: "discovery.relabel.b".into(),
             labels: vec![("app".into(), "<i>".into())],
             steps: vec![step],
@@ -319,7 +325,7 @@ mod tests {
             component: "prometheus.scrape.c".into(),
             address: "http://shop:1".into(),
             labels: Vec::new(),
-            state: State::Bad,
+            state: DisplayState::Bad,
             last: String::new(),
             error: "refused".into(),
             node: String::new(),

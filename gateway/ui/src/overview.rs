@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime};
 use maud::{Markup, html};
 
 use crate::{
-    Account, Frame, State, account,
-    chart::{History, Span},
-    frame::{Tab, name, nothing, verdict},
+    DestinationAccount, DisplayState, PageContext, account,
+    chart::{Span, TimeSeries},
+    frame::{NavigationTab, name, nothing, verdict},
     units,
 };
 
@@ -22,24 +22,24 @@ const RANGES: [(u64, &str); 3] = [(300, "5 min"), (900, "15 min"), (3600, "1 h")
 
 /// The data for the overview page.
 #[derive(Clone, Debug, Default)]
-pub struct Overview {
+pub struct OverviewPage {
     /// The current problems.
-    pub pipeline_problems: Vec<Problem>,
+    pub pipeline_problems: Vec<HealthProblem>,
     /// Components with targets that cannot be scraped. They are healthy, and no accepted data is at
     /// risk.
-    pub targets_down: Vec<Problem>,
+    pub targets_down: Vec<HealthProblem>,
     /// The number of running components.
     pub components: usize,
     /// The number of active and of known cluster members, or `None` without a cluster.
     pub members: Option<(usize, usize)>,
     /// The last hour of each signal that has been received.
-    pub flows: Vec<Flow>,
-    /// The interval between the values of a [`Flow`].
+    pub flows: Vec<SignalFlow>,
+    /// The interval between the values of a [`SignalFlow`].
     pub interval: Duration,
     /// The time range of the charts. By default, they show all available history.
     pub range: Option<Duration>,
     /// The delivery totals by destination and signal.
-    pub accounts: Vec<Account>,
+    pub accounts: Vec<DestinationAccount>,
     /// The WAL's disk usage.
     pub room: DiskCapacity,
     /// The number of items currently stored as dead letters.
@@ -48,9 +48,9 @@ pub struct Overview {
 
 /// A problem with the node or a component.
 #[derive(Clone, Debug)]
-pub struct Problem {
+pub struct HealthProblem {
     /// The severity.
-    pub state: State,
+    pub state: DisplayState,
     /// The component ID, if the problem concerns a component.
     pub component: Option<String>,
     /// The description.
@@ -61,19 +61,19 @@ pub struct Problem {
 
 /// The rates and backlog of one signal over the last hour.
 #[derive(Clone, Debug, Default)]
-pub struct Flow {
+pub struct SignalFlow {
     /// `logs`, `metrics`, `profiles` or `traces`.
     pub signal: String,
     /// Items accepted by sources, per second.
-    pub received: History,
+    pub received: TimeSeries,
     /// Items delivered to destinations, per second.
-    pub delivered: History,
+    pub delivered: TimeSeries,
     /// Items queued for destinations.
-    pub queued: History,
+    pub queued: TimeSeries,
     /// Items refused by sources, per second. The clients still have them.
-    pub refused: History,
+    pub refused: TimeSeries,
     /// Items dropped or permanently rejected, per second.
-    pub lost: History,
+    pub lost: TimeSeries,
 }
 
 /// The WAL's disk usage and remaining capacity.
@@ -88,13 +88,13 @@ pub struct DiskCapacity {
     pub lasts: Option<Duration>,
 }
 
-impl Overview {
+impl OverviewPage {
     /// Renders the page.
-    pub fn render(&self, frame: &Frame) -> String {
+    pub fn render(&self, frame: &PageContext) -> String {
         let (state, sentence) = self.sentence();
         let content = html! {
             (verdict(state, &sentence, &self.more()))
-            (self.figures(frame))
+            (self.summary_tiles(frame))
             @if self.problems().next().is_some() || self.dead_letters > 0 { (self.problem_list(frame)) }
             (self.charts(frame))
             section {
@@ -110,16 +110,16 @@ impl Overview {
                 }
             }
         };
-        frame.page(Tab::Overview, "Overview", &content)
+        frame.page(NavigationTab::Overview, "Overview", &content)
     }
 
     /// Returns all problems, most severe first.
-    pub fn problems(&self) -> impl Iterator<Item = &Problem> {
+    pub fn problems(&self) -> impl Iterator<Item = &HealthProblem> {
         self.pipeline_problems.iter().chain(&self.targets_down)
     }
 
     /// Returns the overall state and a headline.
-    pub fn sentence(&self) -> (State, String) {
+    pub fn sentence(&self) -> (DisplayState, String) {
         let worst = self
             .pipeline_problems
             .iter()
@@ -134,48 +134,54 @@ impl Overview {
                 .count()
         };
         let (sentence, state) = match worst.unwrap_or_default() {
-            State::Bad => match number(State::Bad) {
-                1 => ("One problem needs your attention.".to_owned(), State::Bad),
-                many => (format!("{many} problems need your attention."), State::Bad),
+            DisplayState::Bad => match number(DisplayState::Bad) {
+                1 => (
+                    "One problem needs your attention.".to_owned(),
+                    DisplayState::Bad,
+                ),
+                many => (
+                    format!("{many} problems need your attention."),
+                    DisplayState::Bad,
+                ),
             },
             _ if lost => (
                 "Some data was dropped in the last hour.".to_owned(),
-                State::Bad,
+                DisplayState::Bad,
             ),
             _ if refused => {
                 let text = "Some requests are being refused; clients must retry.";
-                (text.to_owned(), State::Waiting)
+                (text.to_owned(), DisplayState::Waiting)
             }
-            State::Waiting => match number(State::Waiting) {
+            DisplayState::Waiting => match number(DisplayState::Waiting) {
                 1 => {
                     let text = "A destination is failing; its data is queued on disk.";
-                    (text.to_owned(), State::Waiting)
+                    (text.to_owned(), DisplayState::Waiting)
                 }
                 many => {
                     let text =
                         format!("{many} destinations are failing; their data is queued on disk.");
-                    (text, State::Waiting)
+                    (text, DisplayState::Waiting)
                 }
             },
-            State::Paused => (
+            DisplayState::Paused => (
                 "Delivery to a destination is paused; its data is queued on disk.".to_owned(),
-                State::Paused,
+                DisplayState::Paused,
             ),
             _ if self.dead_letters > 0 => {
                 let text = "A destination rejected some data, which is kept as dead letters.";
-                (text.to_owned(), State::Waiting)
+                (text.to_owned(), DisplayState::Waiting)
             }
             _ if !self.targets_down.is_empty() => {
                 let text = "Accepted data is safe, but some targets cannot be scraped.";
-                (text.to_owned(), State::Waiting)
+                (text.to_owned(), DisplayState::Waiting)
             }
-            State::Unknown => (
+            DisplayState::Unknown => (
                 "Some components are still starting.".to_owned(),
-                State::Unknown,
+                DisplayState::Unknown,
             ),
-            State::Good => (
+            DisplayState::Good => (
                 "Healthy. No data was lost in the last hour.".to_owned(),
-                State::Good,
+                DisplayState::Good,
             ),
         };
         (state, sentence)
@@ -186,7 +192,7 @@ impl Overview {
         let healthy = match self
             .pipeline_problems
             .iter()
-            .filter(|problem| problem.component.is_some() && problem.state != State::Paused)
+            .filter(|problem| problem.component.is_some() && problem.state != DisplayState::Paused)
             .count()
         {
             0 => format!("{} components are running", self.components),
@@ -198,7 +204,7 @@ impl Overview {
             Some((active, all)) if active == all => format!(", all {all} nodes are active"),
             Some((active, all)) => format!(", {active} of {all} nodes are active"),
         };
-        let balance = if self.accounts.iter().all(Account::balances) {
+        let balance = if self.accounts.iter().all(DestinationAccount::balances) {
             ", and every accepted item is accounted for."
         } else {
             "."
@@ -206,8 +212,8 @@ impl Overview {
         html! { p { (healthy) (cluster) (balance) } }
     }
 
-    fn figures(&self, frame: &Frame) -> Markup {
-        let now = |part: fn(&Flow) -> &History| {
+    fn summary_tiles(&self, frame: &PageContext) -> Markup {
+        let now = |part: fn(&SignalFlow) -> &TimeSeries| {
             self.flows.iter().map(|flow| part(flow).last()).sum::<f64>()
         };
         let rate = |number: f64| html! { (units::short(number)) small { "/s" } };
@@ -224,8 +230,8 @@ impl Overview {
         }
     }
 
-    fn problem_list(&self, frame: &Frame) -> Markup {
-        let problems: Vec<&Problem> = self.problems().collect();
+    fn problem_list(&self, frame: &PageContext) -> Markup {
+        let problems: Vec<&HealthProblem> = self.problems().collect();
         let (first, more) = problems.split_at(problems.len().min(PROBLEMS_SHOWN));
         html! {
             section {
@@ -234,7 +240,7 @@ impl Overview {
                     @for problem in first { (problem.draw(frame)) }
                     @if self.dead_letters > 0 {
                         li.waiting {
-                            (State::Waiting.mark())
+                            (DisplayState::Waiting.mark())
                             div {
                                 a.id href=(frame.link("/queues#dead-letters")) { "Dead letters" }
                                 p { "Destinations rejected " (units::items(self.dead_letters, "")) "." }
@@ -252,7 +258,7 @@ impl Overview {
         }
     }
 
-    fn charts(&self, frame: &Frame) -> Markup {
+    fn charts(&self, frame: &PageContext) -> Markup {
         let known = self.flows.iter().map(|flow| flow.queued.0.len()).max();
         let chosen = self
             .range
@@ -286,8 +292,8 @@ impl Overview {
     }
 }
 
-impl Problem {
-    fn draw(&self, frame: &Frame) -> Markup {
+impl HealthProblem {
+    fn draw(&self, frame: &PageContext) -> Markup {
         html! {
             li.(self.state.class()) {
                 (self.state.mark())
@@ -301,11 +307,11 @@ impl Problem {
     }
 }
 
-impl Flow {
+impl SignalFlow {
     fn row(&self, span: Span) -> Markup {
         // In and out share a scale so that they can be compared. The others have their own.
         let top = self.received.top(span).max(self.delivered.top(span));
-        let cell = |name: &str, class: &str, history: &History, top: f64, unit: &str| {
+        let cell = |name: &str, class: &str, history: &TimeSeries, top: f64, unit: &str| {
             let what = format!("{name}, {}", self.signal);
             let is_zero = history.top(span) <= 0.0;
             html! {
@@ -315,7 +321,7 @@ impl Flow {
                 }
             }
         };
-        let own = |history: &History| history.top(span);
+        let own = |history: &TimeSeries| history.top(span);
         html! {
             h3 { (self.signal) }
             (cell("in", "in", &self.received, top, "/s"))
@@ -352,8 +358,8 @@ fn figure(name: &str, value: &Markup, note: &str) -> Markup {
 mod tests {
     use super::*;
 
-    fn problem(state: State) -> Problem {
-        Problem {
+    fn problem(state: DisplayState) -> HealthProblem {
+        HealthProblem {
             state,
             component: None,
             message: "no".into(),
@@ -363,21 +369,28 @@ mod tests {
 
     #[test]
     fn headline_reflects_the_worst_problem() {
-        let mut overview = Overview::default();
-        assert_eq!(overview.sentence().0, State::Good);
-        overview.targets_down.push(problem(State::Waiting));
+        let mut overview = OverviewPage::default();
+        assert_eq!(overview.sentence().0, DisplayState::Good);
+        overview.targets_down.push(problem(DisplayState::Waiting));
         assert!(overview.sentence().1.contains("cannot be scraped"));
-        overview.flows.push(Flow::default());
-        overview.pipeline_problems.push(problem(State::Paused));
-        assert_eq!(overview.sentence().0, State::Paused);
-        overview.pipeline_problems.push(problem(State::Waiting));
-        assert_eq!(overview.sentence().0, State::Waiting);
-        overview.flows[0].lost = History(vec![0.0, 1.0, 0.0]);
+        overview.flows.push(SignalFlow::default());
+        overview
+            .pipeline_problems
+            .push(problem(DisplayState::Paused));
+        assert_eq!(overview.sentence().0, DisplayState::Paused);
+        overview
+            .pipeline_problems
+            .push(problem(DisplayState::Waiting));
+        assert_eq!(overview.sentence().0, DisplayState::Waiting);
+        overview.flows[0].lost = TimeSeries(vec![0.0, 1.0, 0.0]);
         assert!(overview.sentence().1.contains("dropped"));
-        overview.pipeline_problems.push(problem(State::Bad));
+        overview.pipeline_problems.push(problem(DisplayState::Bad));
         assert_eq!(
             overview.sentence(),
-            (State::Bad, "One problem needs your attention.".into())
+            (
+                DisplayState::Bad,
+                "One problem needs your attention.".into()
+            )
         );
     }
 }

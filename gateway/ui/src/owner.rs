@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use maud::{Markup, html};
 
-use crate::{Frame, State, frame::nothing, units};
+use crate::{DisplayState, PageContext, frame::nothing, units};
 
 /// An owner lookup and its result.
 #[derive(Clone, Debug, Default)]
@@ -43,7 +43,7 @@ pub struct TenantHolder {
 
 impl OwnerQuery {
     /// Renders the search field and the result.
-    pub(crate) fn draw(&self, frame: &Frame) -> Markup {
+    pub(crate) fn draw(&self, frame: &PageContext) -> Markup {
         html! {
             h2 #owner { "Find an owner" }
             form.search.wide role="search" action="#owner" {
@@ -95,12 +95,12 @@ impl OwnerQuery {
 }
 
 impl TraceOwner {
-    pub(crate) fn draw(&self, frame: &Frame) -> Markup {
+    pub(crate) fn draw(&self, frame: &PageContext) -> Markup {
         html! {
             p #trace {
                 @match &self.now {
-                    Some(now) => { (State::Good.mark()) " " b { (now) } " owns this trace" },
-                    None => { (State::Waiting.mark()) " This trace has no owner: no member is active" },
+                    Some(now) => { (DisplayState::Good.mark()) " " b { (now) } " owns this trace" },
+                    None => { (DisplayState::Waiting.mark()) " This trace has no owner: no member is active" },
                 }
                 @match &self.before {
                     Some((before, _)) if Some(before) == self.now.as_ref() => ", as it did before the last membership change.",

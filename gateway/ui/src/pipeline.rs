@@ -5,10 +5,10 @@ use std::{collections::HashMap, fmt::Write, ops::Range};
 use maud::{Markup, html};
 
 use crate::{
-    Frame, State,
+    DisplayState, PageContext,
     chart::tenths,
-    frame::{Tab, name, nothing},
-    graph::{self, HEIGHT, Layout, WIDTH},
+    frame::{NavigationTab, name, nothing},
+    graph::{self, GraphLayout, HEIGHT, WIDTH},
     units,
 };
 
@@ -22,18 +22,18 @@ const OVERLAP: f64 = 64.0;
 
 /// The components of the top-level configuration or of one module.
 #[derive(Clone, Debug, Default)]
-pub struct Pipeline {
+pub struct PipelinePage {
     /// The module ID, or empty at the top level.
     pub module: String,
     /// The components.
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<PipelineNode>,
     /// The search terms.
     pub search: String,
 }
 
 /// A component in the graph.
 #[derive(Clone, Debug, Default)]
-pub struct Node {
+pub struct PipelineNode {
     /// The component ID.
     pub id: String,
     /// The ID within its module, which other components refer to.
@@ -43,7 +43,7 @@ pub struct Node {
     /// The label, such as `default`. It may be empty.
     pub label: String,
     /// The health state.
-    pub state: State,
+    pub state: DisplayState,
     /// The health message.
     pub message: String,
     /// Items received per second, or emitted for a source. `None` if it handles no data.
@@ -63,9 +63,9 @@ const LABEL_WITH_RATE_MAX: usize = 19;
 const LABEL_MAX: usize = 25;
 const NAME_MAX: usize = 31;
 
-impl Pipeline {
+impl PipelinePage {
     /// Renders the page.
-    pub fn render(&self, frame: &Frame) -> String {
+    pub fn render(&self, frame: &PageContext) -> String {
         let found = self
             .nodes
             .iter()
@@ -97,10 +97,10 @@ impl Pipeline {
                 }
             }
         };
-        frame.page(Tab::Pipeline, "Pipeline", &content)
+        frame.page(NavigationTab::Pipeline, "Pipeline", &content)
     }
 
-    fn draw(&self, frame: &Frame) -> Markup {
+    fn draw(&self, frame: &PageContext) -> Markup {
         let numbers: HashMap<&str, usize> = self
             .nodes
             .iter()
@@ -185,7 +185,7 @@ impl Pipeline {
         &self,
         drawn: &[usize],
         edges: &[(usize, usize)],
-        layout: &Layout,
+        layout: &GraphLayout,
     ) -> Vec<(&'static str, String)> {
         let mut paths = [
             ("e0", String::new()),
@@ -210,7 +210,7 @@ impl Pipeline {
             .collect()
     }
 
-    fn list(&self, frame: &Frame) -> Markup {
+    fn list(&self, frame: &PageContext) -> Markup {
         html! {
             div.scroll {
                 table.components #components {
@@ -229,7 +229,7 @@ impl Pipeline {
                                     }
                                 }
                                 td.number { (node.rate.map(units::short).unwrap_or_default()) }
-                                td { @if node.state != State::Good { (node.message) } }
+                                td { @if node.state != DisplayState::Good { (node.message) } }
                             }
                         }
                     }
@@ -240,7 +240,7 @@ impl Pipeline {
 }
 
 /// Renders the breadcrumb trail.
-pub(crate) fn trail(frame: &Frame, module: &str) -> Markup {
+pub(crate) fn trail(frame: &PageContext, module: &str) -> Markup {
     let ends = module
         .match_indices('/')
         .map(|(end, _)| end)
@@ -261,7 +261,7 @@ pub(crate) fn trail(frame: &Frame, module: &str) -> Markup {
     }
 }
 
-impl Node {
+impl PipelineNode {
     /// Whether the component matches all search terms.
     fn matches(&self, search: &str) -> bool {
         let search = search.to_lowercase();
@@ -272,7 +272,7 @@ impl Node {
     }
 
     /// Renders the node. A component with a single module links to that module's graph.
-    fn draw(&self, frame: &Frame, x: f64, y: f64, search: &str) -> Markup {
+    fn draw(&self, frame: &PageContext, x: f64, y: f64, search: &str) -> Markup {
         let address = match self.modules.as_slice() {
             [module] => frame.module(module),
             _ => frame.component(&self.id),
@@ -281,7 +281,9 @@ impl Node {
         let is_found = search.is_empty() || self.matches(search);
         let class = match self.state {
             _ if !is_found => Some("dim"),
-            State::Paused | State::Waiting | State::Bad => Some(self.state.class()),
+            DisplayState::Paused | DisplayState::Waiting | DisplayState::Bad => {
+                Some(self.state.class())
+            }
             _ if !self.modules.is_empty() => Some("module"),
             _ => None,
         };
@@ -289,7 +291,7 @@ impl Node {
             Some(_) => (LABEL_WITH_RATE_MAX, "url(#s)"),
             None => (LABEL_MAX, "url(#l)"),
         };
-        let is_good = self.state == State::Good;
+        let is_good = self.state == DisplayState::Good;
         html! {
             a href=(address) class=[class] transform=(format!("translate({} {})", x.round(), y.round())) {
                 title { (self.local) @if !is_good { ": " (self.message) } }
@@ -305,7 +307,7 @@ impl Node {
 
 /// Returns one path with an arrowhead at the end of each edge. An SVG marker would appear only once
 /// per path, and edges share paths.
-fn arrowheads(layout: &Layout) -> String {
+fn arrowheads(layout: &GraphLayout) -> String {
     let ends = layout.edges.iter().filter_map(|points| points.last());
     ends.fold(String::new(), |mut path, (x, y)| {
         let _ = write!(path, "M{} {}l-8-4v8z", x.round(), y.round());
@@ -347,27 +349,27 @@ mod tests {
     use super::*;
     use crate::frame::tests::frame;
 
-    fn node(id: &str, to: &[&str]) -> Node {
-        Node {
+    fn node(id: &str, to: &[&str]) -> PipelineNode {
+        PipelineNode {
             id: id.into(),
             local: id.into(),
             name: "<b>kind</b>".into(),
             label: id.into(),
             rate: Some(12.0),
             sends_to: to.iter().map(|to| (*to).into()).collect(),
-            ..Node::default()
+            ..PipelineNode::default()
         }
     }
 
     #[test]
     fn handles_empty_graphs_and_escapes_names() {
-        let empty = Pipeline::default().render(&frame());
+        let empty = PipelinePage::default().render(&frame());
         assert!(empty.contains("No components are running."), "{empty}");
         let nodes = vec![node("a", &["b", "gone"]), node("b", &[])];
-        let page = Pipeline {
+        let page = PipelinePage {
             nodes,
             search: "\"><i>".into(),
-            ..Pipeline::default()
+            ..PipelinePage::default()
         };
         let page = page.render(&frame());
         assert!(
@@ -380,13 +382,13 @@ mod tests {
 
     #[test]
     fn single_modules_are_linked_directly() {
-        let with = |id: &str, modules: &[&str]| Node {
+        let with = |id: &str, modules: &[&str]| PipelineNode {
             modules: modules.iter().map(|module| (*module).into()).collect(),
             ..node(id, &[])
         };
-        let pipeline = Pipeline {
+        let pipeline = PipelinePage {
             nodes: vec![with("one", &["one"]), with("all", &["all/1", "all/2"])],
-            ..Pipeline::default()
+            ..PipelinePage::default()
         };
         let page = pipeline.render(&frame());
         assert_eq!(page.matches("/ui/graph/one\"").count(), 2, "{page}");
@@ -403,9 +405,9 @@ mod tests {
             4 => node(&id(number), &[]),
             _ => node(&id(number), &[&id(number + 1)]),
         });
-        let pipeline = Pipeline {
+        let pipeline = PipelinePage {
             nodes: nodes.collect(),
-            ..Pipeline::default()
+            ..PipelinePage::default()
         };
         let page = pipeline.render(&frame());
         let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());

@@ -6,9 +6,9 @@ use maud::{Markup, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::{
-    Frame, State,
+    DisplayState, PageContext,
     chart::tenths,
-    frame::{Tab, name, nothing},
+    frame::{NavigationTab, name, nothing},
     manage_queue, units,
 };
 
@@ -17,9 +17,9 @@ const FORECAST_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// All queues, and the dead letters.
 #[derive(Clone, Debug, Default)]
-pub struct Queues {
+pub struct QueuesPage {
     /// One queue per destination, signal and tenant, grouped by destination.
-    pub queues: Vec<Queue>,
+    pub queues: Vec<QueueRow>,
     /// The newest dead letters. The list may be truncated.
     pub letters: Vec<DeadLetterRow>,
     /// The number of dead-lettered items per destination.
@@ -30,7 +30,7 @@ pub struct Queues {
 
 /// A queue.
 #[derive(Clone, Debug, Default)]
-pub struct Queue {
+pub struct QueueRow {
     /// The component ID, followed by `#endpoint` if it has several endpoints.
     pub destination: String,
     /// `logs`, `metrics`, `profiles` or `traces`.
@@ -106,12 +106,12 @@ pub enum CompletedAction {
     Resumed(String),
 }
 
-impl Queues {
+impl QueuesPage {
     /// Renders the page.
-    pub fn render(&self, frame: &Frame) -> String {
+    pub fn render(&self, frame: &PageContext) -> String {
         let content = html! {
             h1 { "Queues" }
-            @if let Some(done) = &self.done { p.done role="status" { (State::Good.mark()) " " (done.sentence()) } }
+            @if let Some(done) = &self.done { p.done role="status" { (DisplayState::Good.mark()) " " (done.sentence()) } }
             // Only the queues refresh automatically, because dead letters are read from disk.
             section #queued data-fresh=(frame.link("/queues?only=queues")) {
                 @if self.queues.is_empty() {
@@ -133,10 +133,10 @@ impl Queues {
                 @for (destination, items) in &self.kept { (self.refused(frame, destination, *items)) }
             }
         };
-        frame.page(Tab::Queues, "Queues", &content)
+        frame.page(NavigationTab::Queues, "Queues", &content)
     }
 
-    fn table(&self, frame: &Frame) -> Markup {
+    fn table(&self, frame: &PageContext) -> Markup {
         let has_tenants = self.queues.iter().any(|queue| !queue.tenant.is_empty());
         html! {
             div.scroll {
@@ -167,7 +167,7 @@ impl Queues {
     }
 
     /// Renders the dead letters of one destination.
-    fn refused(&self, frame: &Frame, destination: &str, items: u64) -> Markup {
+    fn refused(&self, frame: &PageContext, destination: &str, items: u64) -> Markup {
         let letters: Vec<&DeadLetterRow> = self
             .letters
             .iter()
@@ -201,7 +201,7 @@ fn escaped(text: &str) -> impl std::fmt::Display {
 }
 
 /// Renders the buttons for the dead letters that a query selects. Deleting needs a second click.
-fn actions(frame: &Frame, query: &str, what: &str) -> Markup {
+fn actions(frame: &PageContext, query: &str, what: &str) -> Markup {
     html! {
         div.actions {
             form method="post" action={ (frame.link("/queues/replay")) "?" (query) } {
@@ -217,9 +217,9 @@ fn actions(frame: &Frame, query: &str, what: &str) -> Markup {
     }
 }
 
-impl Queue {
+impl QueueRow {
     /// Renders a table row. The first row of a destination has a name cell that spans `rows` rows.
-    fn row(&self, frame: &Frame, has_tenants: bool, rows: Option<usize>) -> Markup {
+    fn row(&self, frame: &PageContext, has_tenants: bool, rows: Option<usize>) -> Markup {
         let oldest = self.oldest.filter(|_| self.items > 0);
         html! {
             tr {
@@ -247,13 +247,13 @@ impl Queue {
                 td {
                     @match (&self.paused, &self.setback) {
                         (Some((_, since)), _) => {
-                            (State::Paused.mark()) " paused for " (frame.ago(*since))
+                            (DisplayState::Paused.mark()) " paused for " (frame.ago(*since))
                             p.note { "New data is queued. Anyone with access to this page can \
                                  resume delivery." }
                         },
-                        (None, None) => { (State::Good.mark()) " delivering" },
+                        (None, None) => { (DisplayState::Good.mark()) " delivering" },
                         (None, Some(setback)) => {
-                            (State::Waiting.mark()) " " (setback.message)
+                            (DisplayState::Waiting.mark()) " " (setback.message)
                             p.note {
                                 @if let Some(since) = setback.since { "for " (frame.ago(since)) ", " }
                                 (setback.next(frame))
@@ -266,7 +266,7 @@ impl Queue {
     }
 
     /// Renders the pause or resume button.
-    fn switch(&self, frame: &Frame) -> Markup {
+    fn switch(&self, frame: &PageContext) -> Markup {
         let (path, word, meant) = match &self.paused {
             Some((paused, _)) => ("/queues/resume", "Resume", paused),
             None => ("/queues/pause", "Pause", &self.destination),
@@ -302,7 +302,7 @@ impl Queue {
 }
 
 impl RetryableFailure {
-    fn next(&self, frame: &Frame) -> String {
+    fn next(&self, frame: &PageContext) -> String {
         match self.again.duration_since(frame.now) {
             Ok(wait) if wait >= Duration::from_secs(1) => {
                 format!("next retry in {}", units::duration(wait))
@@ -313,7 +313,7 @@ impl RetryableFailure {
 }
 
 impl DeadLetterRow {
-    fn row(&self, frame: &Frame) -> Markup {
+    fn row(&self, frame: &PageContext) -> Markup {
         html! {
             tr {
                 td { (self.words) " " span.label { (self.reason) } }
@@ -349,12 +349,12 @@ mod tests {
 
     #[test]
     fn one_pause_button_per_destination() {
-        let queue = |destination: &str, signal: &str, paused| Queue {
+        let queue = |destination: &str, signal: &str, paused| QueueRow {
             destination: destination.into(),
             signal: signal.into(),
             can_be_paused: destination != "c",
             paused,
-            ..Queue::default()
+            ..QueueRow::default()
         };
         let since = Some(("b".to_owned(), SystemTime::UNIX_EPOCH));
         let queues = vec![
@@ -368,9 +368,9 @@ mod tests {
                 Some(("d".to_owned(), SystemTime::UNIX_EPOCH)),
             ),
         ];
-        let page = Queues {
+        let page = QueuesPage {
             queues,
-            ..Queues::default()
+            ..QueuesPage::default()
         };
         let page = page.render(&crate::frame::tests::frame());
         assert_eq!(
@@ -397,11 +397,11 @@ mod tests {
             words: hostile.into(),
             refused: SystemTime::UNIX_EPOCH,
         };
-        let page = Queues {
+        let page = QueuesPage {
             letters: vec![letter],
             kept: vec![(hostile.into(), 1)],
             done: Some(CompletedAction::Removed(1)),
-            ..Queues::default()
+            ..QueuesPage::default()
         };
         let page = page.render(&crate::frame::tests::frame());
         assert!(!page.contains("<script>"), "{page}");

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 /// A health state, ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum State {
+pub enum DisplayState {
     /// Healthy.
     #[default]
     Good,
@@ -18,7 +18,7 @@ pub enum State {
     Bad,
 }
 
-impl State {
+impl DisplayState {
     /// Returns the CSS class.
     pub(crate) fn class(self) -> &'static str {
         match self {

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use maud::{Markup, html};
 
-use crate::{batch::Span, chart::tenths, units, value::labels};
+use crate::{batch::SpanView, chart::tenths, units, value::labels};
 
 /// Width of the timeline.
 const WIDTH: f64 = 1000.0;
@@ -16,8 +16,8 @@ const WIDTH_MIN: f64 = 4.0;
 const LEVELS_MAX: usize = 12;
 
 /// Renders the traces in the order of their first spans.
-pub(crate) fn draw(spans: &[Span]) -> Markup {
-    let mut traces: Vec<(&str, Vec<&Span>)> = Vec::new();
+pub(crate) fn draw(spans: &[SpanView]) -> Markup {
+    let mut traces: Vec<(&str, Vec<&SpanView>)> = Vec::new();
     for span in spans {
         match traces.iter_mut().find(|(id, _)| *id == span.trace) {
             Some((_, known)) => known.push(span),
@@ -27,7 +27,7 @@ pub(crate) fn draw(spans: &[Span]) -> Markup {
     html! { @for (id, spans) in &traces { (waterfall(id, spans)) } }
 }
 
-fn waterfall(id: &str, spans: &[&Span]) -> Markup {
+fn waterfall(id: &str, spans: &[&SpanView]) -> Markup {
     let start = spans.iter().map(|span| span.start).min();
     let end = spans.iter().map(|span| span.end).max();
     let (start, end) = (start.unwrap_or_default(), end.unwrap_or_default());
@@ -74,7 +74,7 @@ fn waterfall(id: &str, spans: &[&Span]) -> Markup {
 
 /// Orders spans depth-first with their levels, and siblings by start time. A span with a missing
 /// parent, and the first span of a cycle, become roots.
-fn order<'a>(spans: &[&'a Span]) -> Vec<(usize, &'a Span)> {
+fn order<'a>(spans: &[&'a SpanView]) -> Vec<(usize, &'a SpanView)> {
     let mut sorted = spans.to_vec();
     sorted.sort_by_key(|span| span.start);
     let ids: HashSet<&str> = sorted.iter().map(|span| &*span.id).collect();
@@ -102,14 +102,14 @@ fn order<'a>(spans: &[&'a Span]) -> Vec<(usize, &'a Span)> {
 mod tests {
     use super::*;
 
-    fn span(id: &str, parent: &str, start: u64, end: u64) -> Span {
-        Span {
+    fn span(id: &str, parent: &str, start: u64, end: u64) -> SpanView {
+        SpanView {
             id: id.into(),
             parent: parent.into(),
             name: format!("<{id}>"),
             start,
             end,
-            ..Span::default()
+            ..SpanView::default()
         }
     }
 
@@ -124,7 +124,7 @@ mod tests {
             span("y", "x", 80, 90),
             span("z", "gone", 95, 99),
         ];
-        let spans: Vec<&Span> = spans.iter().collect();
+        let spans: Vec<&SpanView> = spans.iter().collect();
         let found = order(&spans);
         let found: Vec<(usize, &str)> = found.iter().map(|(level, it)| (*level, &*it.id)).collect();
         let expected = [

@@ -5,15 +5,15 @@ use std::time::SystemTime;
 use maud::{Markup, html};
 
 use crate::{
-    Frame, State, TraceOwner,
+    DisplayState, PageContext, TraceOwner,
     frame::{name, verdict},
 };
 
 /// The recorded events of a trace.
 #[derive(Clone, Debug, Default)]
-pub struct Traced {
+pub struct TraceReport {
     /// The events, grouped by node and in chronological order.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<TraceFinding>,
     /// The trace's owner, or `None` without a cluster.
     pub owner: Option<TraceOwner>,
     /// Members that did not respond.
@@ -22,22 +22,22 @@ pub struct Traced {
 
 /// An event or note about a trace.
 #[derive(Clone, Debug, Default)]
-pub struct Finding {
+pub struct TraceFinding {
     /// The node that recorded it, or empty for this node.
     pub node: String,
     /// The component ID, if any.
     pub component: String,
     /// `Good` if the trace was forwarded, `Waiting` if it is queued, `Bad` if it was stopped, and
     /// `Unknown` for a note.
-    pub state: State,
+    pub state: DisplayState,
     /// A description of the event.
     pub text: String,
     /// The time of the event.
     pub at: Option<SystemTime>,
 }
 
-impl Traced {
-    pub(crate) fn draw(&self, frame: &Frame) -> Markup {
+impl TraceReport {
+    pub(crate) fn draw(&self, frame: &PageContext) -> Markup {
         let (state, sentence) = self.sentence();
         let remarks = self
             .findings
@@ -65,20 +65,21 @@ impl Traced {
     }
 
     /// Returns the headline, which is the latest of the most severe events.
-    fn sentence(&self) -> (State, String) {
+    fn sentence(&self) -> (DisplayState, String) {
         let known = self.findings.iter();
-        let known = known
-            .filter(|finding| !finding.component.is_empty() && finding.state != State::Unknown);
+        let known = known.filter(|finding| {
+            !finding.component.is_empty() && finding.state != DisplayState::Unknown
+        });
         match known.max_by_key(|finding| finding.state) {
             None => {
                 let text = "No node has a record of this trace. Tracking is now enabled, so send it \
                      or a similar trace again.";
-                (State::Unknown, text.to_owned())
+                (DisplayState::Unknown, text.to_owned())
             }
-            Some(finding) if finding.state == State::Good => {
+            Some(finding) if finding.state == DisplayState::Good => {
                 let text = "No component dropped or held this trace. If it is missing, check its \
                      destination.";
-                (State::Good, text.to_owned())
+                (DisplayState::Good, text.to_owned())
             }
             Some(finding) => (
                 finding.state,
@@ -88,8 +89,8 @@ impl Traced {
     }
 }
 
-impl Finding {
-    fn draw(&self, frame: &Frame) -> Markup {
+impl TraceFinding {
+    fn draw(&self, frame: &PageContext) -> Markup {
         let id = self.component.split('#').next().unwrap_or_default();
         html! {
             (self.state.mark()) " "
@@ -110,29 +111,31 @@ mod tests {
 
     #[test]
     fn headline_is_the_most_severe_event() {
-        let finding = |component: &str, state: State, text: &str| Finding {
+        let finding = |component: &str, state: DisplayState, text: &str| TraceFinding {
             component: component.into(),
             state,
             text: text.into(),
-            ..Finding::default()
+            ..TraceFinding::default()
         };
-        let mut traced = Traced::default();
-        assert!(traced.sentence().1.starts_with("No node has"));
-        traced.findings.push(finding("", State::Unknown, "remark"));
+        let mut traced = TraceReport::default();
         assert!(traced.sentence().1.starts_with("No node has"));
         traced
             .findings
-            .push(finding("a", State::Good, "received 1 span"));
+            .push(finding("", DisplayState::Unknown, "remark"));
+        assert!(traced.sentence().1.starts_with("No node has"));
+        traced
+            .findings
+            .push(finding("a", DisplayState::Good, "received 1 span"));
         assert!(traced.sentence().1.starts_with("No component dropped"));
         traced
             .findings
-            .push(finding("b", State::Bad, "has refused <i>"));
+            .push(finding("b", DisplayState::Bad, "has refused <i>"));
         traced
             .findings
-            .push(finding("c", State::Waiting, "has 1 span queued"));
+            .push(finding("c", DisplayState::Waiting, "has 1 span queued"));
         assert_eq!(
             traced.sentence(),
-            (State::Bad, "b has refused <i>.".to_owned())
+            (DisplayState::Bad, "b has refused <i>.".to_owned())
         );
         traced.findings[2].node = "node-2".into();
         let page = traced.draw(&crate::frame::tests::frame()).into_string();

@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use maud::{Markup, html};
 
 use crate::{
-    Frame,
-    frame::{Tab, nothing},
+    PageContext,
+    frame::{NavigationTab, nothing},
     pipeline::trail,
 };
 
@@ -60,7 +60,7 @@ pub struct TrialOutput {
 
 impl Trial {
     /// Renders the page.
-    pub fn render(&self, frame: &Frame) -> String {
+    pub fn render(&self, frame: &PageContext) -> String {
         let rows = self.block.lines().count().clamp(8, 30);
         let content = html! {
             p.trail { (trail(frame, &self.module)) }
@@ -89,7 +89,11 @@ impl Trial {
             @if !self.failure.is_empty() { p.error role="alert" { (self.failure) } }
             @if let Some(outcome) = &self.outcome { (outcome.draw()) }
         };
-        frame.form_page(Tab::Pipeline, &format!("Try {}", self.component), &content)
+        frame.form_page(
+            NavigationTab::Pipeline,
+            &format!("Try {}", self.component),
+            &content,
+        )
     }
 
     fn faults(&self) -> Markup {
@@ -103,7 +107,7 @@ impl Trial {
     }
 
     /// Renders the note on where the input comes from.
-    fn source(&self, frame: &Frame) -> Markup {
+    fn source(&self, frame: &PageContext) -> Markup {
         let wait = format!("{}?wait=60", frame.trial(&self.component));
         html! {
             p.note {

@@ -7,7 +7,7 @@ use crate::{frame::name, units};
 
 /// A value.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Value {
+pub enum DisplayValue {
     /// `null`, a number or a boolean, shown verbatim.
     Plain(String),
     /// A string.
@@ -22,9 +22,9 @@ pub enum Value {
 
 /// An attribute or a block.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Statement {
+pub enum DisplayStatement {
     /// `name = value`
-    Attribute(String, Value),
+    Attribute(String, DisplayValue),
     /// `name "label" { ... }`
     Block {
         /// The dead letter's ID.
@@ -53,16 +53,16 @@ const LINE_LENGTH: usize = 72;
 const ROWS_SEARCHED: usize = 8;
 
 /// Renders a body with one statement per line.
-pub(crate) fn code(body: &[Statement]) -> Markup {
+pub(crate) fn code(body: &[DisplayStatement]) -> Markup {
     html! { div.code { (statements(body)) } }
 }
 
-fn statements(body: &[Statement]) -> Markup {
+fn statements(body: &[DisplayStatement]) -> Markup {
     html! {
         @for statement in body {
             @match statement {
-                Statement::Attribute(name, value) => div { b { (name) } " = " (shown(value)) },
-                Statement::Block { name, label, body } => div {
+                DisplayStatement::Attribute(name, value) => div { b { (name) } " = " (shown(value)) },
+                DisplayStatement::Block { name, label, body } => div {
                     b.block { (name) } " "
                     @if !label.is_empty() { i { (quoted(label)) } " " }
                     "{"
@@ -74,14 +74,14 @@ fn statements(body: &[Statement]) -> Markup {
     }
 }
 
-fn shown(value: &Value) -> Markup {
+fn shown(value: &DisplayValue) -> Markup {
     let is_long = length(value) > LINE_LENGTH;
     html! {
         @match value {
-            Value::Plain(text) => span.plain { (text) },
-            Value::Text(text) => (written(text)),
-            Value::Opaque(text) => span.opaque { (beginning(text)) },
-            Value::Array(items) => {
+            DisplayValue::Plain(text) => span.plain { (text) },
+            DisplayValue::Text(text) => (written(text)),
+            DisplayValue::Opaque(text) => span.opaque { (beginning(text)) },
+            DisplayValue::Array(items) => {
                 "["
                 @if is_long {
                     div.inner {
@@ -102,7 +102,7 @@ fn shown(value: &Value) -> Markup {
                 }
                 "]"
             },
-            Value::Object(fields) => {
+            DisplayValue::Object(fields) => {
                 "{"
                 @if is_long {
                     div.inner {
@@ -154,16 +154,18 @@ fn cut(count: usize, what: &str) -> Markup {
     }
 }
 
-fn lines(items: &[Value]) -> Markup {
+fn lines(items: &[DisplayValue]) -> Markup {
     html! { @for item in items { div { (shown(item)) "," } } }
 }
 
-fn length(value: &Value) -> usize {
+fn length(value: &DisplayValue) -> usize {
     match value {
-        Value::Plain(text) | Value::Text(text) | Value::Opaque(text) => text.len(),
-        Value::Array(items) => items.iter().map(|item| length(item) + 2).sum(),
-        Value::Object(fields) => {
-            let field = |(name, value): &(String, Value)| name.len() + length(value) + 5;
+        DisplayValue::Plain(text) | DisplayValue::Text(text) | DisplayValue::Opaque(text) => {
+            text.len()
+        }
+        DisplayValue::Array(items) => items.iter().map(|item| length(item) + 2).sum(),
+        DisplayValue::Object(fields) => {
+            let field = |(name, value): &(String, DisplayValue)| name.len() + length(value) + 5;
             fields.iter().map(field).sum()
         }
     }
@@ -187,12 +189,12 @@ fn quoted(text: &str) -> String {
 
 /// Renders debug information, with blocks of the same name as table rows. Large tables are filtered
 /// by the search terms.
-pub(crate) fn tables(body: &[Statement], search: &str) -> Markup {
+pub(crate) fn tables(body: &[DisplayStatement], search: &str) -> Markup {
     let mut names: Vec<&str> = Vec::new();
     let mut rest = Vec::new();
     for statement in body {
         match statement {
-            Statement::Block { name, body, .. } if is_flat(body) => {
+            DisplayStatement::Block { name, body, .. } if is_flat(body) => {
                 if !names.contains(&name.as_str()) {
                     names.push(name);
                 }
@@ -213,28 +215,30 @@ pub(crate) fn tables(body: &[Statement], search: &str) -> Markup {
     }
 }
 
-fn is_flat(body: &[Statement]) -> bool {
+fn is_flat(body: &[DisplayStatement]) -> bool {
     body.iter()
-        .all(|statement| matches!(statement, Statement::Attribute(..)))
+        .all(|statement| matches!(statement, DisplayStatement::Attribute(..)))
 }
 
 /// The columns that are shown first.
 const FIRST: [&str; 4] = ["health", "url", "last_error", "labels"];
 
 /// Whether an attribute reports an error.
-fn is_fault(statement: &Statement) -> bool {
-    matches!(statement, Statement::Attribute(name, Value::Text(text)) if name == "last_error" && !text.is_empty())
+fn is_fault(statement: &DisplayStatement) -> bool {
+    matches!(statement, DisplayStatement::Attribute(name, DisplayValue::Text(text)) if name == "last_error" && !text.is_empty())
 }
 
 /// Whether a row contains all search terms.
-fn has(row: &[Statement], words: &[String]) -> bool {
-    fn add(value: &Value, text: &mut String) {
+fn has(row: &[DisplayStatement], words: &[String]) -> bool {
+    fn add(value: &DisplayValue, text: &mut String) {
         match value {
-            Value::Plain(found) | Value::Text(found) | Value::Opaque(found) => {
+            DisplayValue::Plain(found)
+            | DisplayValue::Text(found)
+            | DisplayValue::Opaque(found) => {
                 text.push_str(&found.to_lowercase());
             }
-            Value::Array(items) => items.iter().for_each(|item| add(item, text)),
-            Value::Object(fields) => {
+            DisplayValue::Array(items) => items.iter().for_each(|item| add(item, text)),
+            DisplayValue::Object(fields) => {
                 for (name, value) in fields {
                     text.push_str(&format!(" {}=", name.to_lowercase()));
                     add(value, text);
@@ -245,7 +249,7 @@ fn has(row: &[Statement], words: &[String]) -> bool {
     }
     let mut text = String::new();
     for statement in row {
-        if let Statement::Attribute(_, value) = statement {
+        if let DisplayStatement::Attribute(_, value) = statement {
             add(value, &mut text);
         }
     }
@@ -253,19 +257,19 @@ fn has(row: &[Statement], words: &[String]) -> bool {
 }
 
 /// Renders the blocks with this name as a table.
-fn table(wanted: &str, body: &[Statement], search: &str) -> Markup {
+fn table(wanted: &str, body: &[DisplayStatement], search: &str) -> Markup {
     let words: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
     let rows = body.iter().filter_map(|statement| match statement {
-        Statement::Block { name, body, .. } if name == wanted && is_flat(body) => Some(body),
+        DisplayStatement::Block { name, body, .. } if name == wanted && is_flat(body) => Some(body),
         _ => None,
     });
     let rows = rows.filter(|row| has(row, &words));
-    let mut rows: Vec<&Vec<Statement>> = rows.collect();
+    let mut rows: Vec<&Vec<DisplayStatement>> = rows.collect();
     // Rows with errors come first.
     rows.sort_by_key(|row| !row.iter().any(is_fault));
     let mut columns: Vec<&str> = Vec::new();
     for statement in rows.iter().copied().flatten() {
-        if let Statement::Attribute(name, _) = statement
+        if let DisplayStatement::Attribute(name, _) = statement
             && !columns.contains(&name.as_str())
         {
             columns.push(name);
@@ -273,23 +277,23 @@ fn table(wanted: &str, body: &[Statement], search: &str) -> Markup {
     }
     let place = |column: &&str| FIRST.iter().position(|name| name == column);
     columns.sort_by_key(|column| place(column).unwrap_or(FIRST.len()));
-    let cell = |row: &[Statement], column: &str| {
+    let cell = |row: &[DisplayStatement], column: &str| {
         let found = row.iter().find_map(|statement| match statement {
-            Statement::Attribute(name, value) if name == column => Some(value),
+            DisplayStatement::Attribute(name, value) if name == column => Some(value),
             _ => None,
         });
         html! {
             td.nowrap[column == "url"] {
                 @match found {
                     None => "",
-                    Some(Value::Text(text)) if column == "health" => (health(text)),
-                    Some(Value::Text(text)) if column == "job" => (name(text)),
-                    Some(Value::Text(text)) if column.ends_with("duration") => (rounded_duration(text)),
-                    Some(Value::Text(text)) => (moment(text)),
-                    Some(Value::Object(fields)) => @for (name, value) in fields {
+                    Some(DisplayValue::Text(text)) if column == "health" => (health(text)),
+                    Some(DisplayValue::Text(text)) if column == "job" => (name(text)),
+                    Some(DisplayValue::Text(text)) if column.ends_with("duration") => (rounded_duration(text)),
+                    Some(DisplayValue::Text(text)) => (moment(text)),
+                    Some(DisplayValue::Object(fields)) => @for (name, value) in fields {
                         span.label {
                             (name) "="
-                            @match value { Value::Text(text) => (text), value => (shown(value)) }
+                            @match value { DisplayValue::Text(text) => (text), value => (shown(value)) }
                         } " "
                     },
                     Some(value) => (shown(value)),
@@ -340,11 +344,11 @@ fn rounded_duration(text: &str) -> String {
 }
 
 fn health(word: &str) -> Markup {
-    use crate::State;
+    use crate::DisplayState;
     let state = match word {
-        "up" | "healthy" => State::Good,
-        "down" | "unhealthy" => State::Bad,
-        _ => State::Unknown,
+        "up" | "healthy" => DisplayState::Good,
+        "down" | "unhealthy" => DisplayState::Bad,
+        _ => DisplayState::Unknown,
     };
     html! { span.nowrap { (state.mark()) " " (word) } }
 }
@@ -355,15 +359,15 @@ mod tests {
 
     #[test]
     fn values_use_configuration_syntax() {
-        let text = |text: &str| Value::Text(text.to_owned());
+        let text = |text: &str| DisplayValue::Text(text.to_owned());
         let body = [
-            Statement::Attribute("url".into(), text("a \"b\" <script>\n")),
-            Statement::Block {
+            DisplayStatement::Attribute("url".into(), text("a \"b\" <script>\n")),
+            DisplayStatement::Block {
                 name: "rule".into(),
                 label: "x".into(),
-                body: vec![Statement::Attribute(
+                body: vec![DisplayStatement::Attribute(
                     "on".into(),
-                    Value::Plain("true".into()),
+                    DisplayValue::Plain("true".into()),
                 )],
             },
         ];
@@ -384,11 +388,11 @@ mod tests {
 
     #[test]
     fn large_values_are_truncated() {
-        let text = Value::Text("é".repeat(1 << 20));
-        let file = Value::Opaque("a".repeat(1 << 20));
-        let items = Value::Array(vec![Value::Text("a long target".into()); 10_000]);
+        let text = DisplayValue::Text("é".repeat(1 << 20));
+        let file = DisplayValue::Opaque("a".repeat(1 << 20));
+        let items = DisplayValue::Array(vec![DisplayValue::Text("a long target".into()); 10_000]);
         for value in [text, file, items] {
-            let page = code(&[Statement::Attribute("a".into(), value)]).into_string();
+            let page = code(&[DisplayStatement::Attribute("a".into(), value)]).into_string();
             assert!(
                 page.len() < 20_000
                     && page.contains("(see the API)") | page.contains("The API returns")
@@ -398,12 +402,12 @@ mod tests {
 
     #[test]
     fn blocks_of_a_name_are_a_table() {
-        let row = |health: &str| Statement::Block {
+        let row = |health: &str| DisplayStatement::Block {
             name: "target".into(),
             label: String::new(),
-            body: vec![Statement::Attribute(
+            body: vec![DisplayStatement::Attribute(
                 "health".into(),
-                Value::Text(health.into()),
+                DisplayValue::Text(health.into()),
             )],
         };
         let page = tables(&[row("up"), row("down")], "").into_string();

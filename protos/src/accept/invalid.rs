@@ -15,7 +15,7 @@ const SPAN_ID: usize = 8;
 
 /// Why an item is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Invalid {
+pub enum InvalidReason {
     /// A trace ID has this wrong length.
     TraceId(usize),
     /// A span ID has this wrong length.
@@ -28,7 +28,7 @@ pub enum Invalid {
     NoName,
 }
 
-impl fmt::Display for Invalid {
+impl fmt::Display for InvalidReason {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (id, length, wanted) = match self {
             Self::NoTraceId => return formatter.write_str("a span has no trace id"),
@@ -45,18 +45,18 @@ impl fmt::Display for Invalid {
 }
 
 /// A request with its invalid items removed.
-pub(super) struct Removed {
+pub(super) struct FilteredRequest {
     pub(super) body: Vec<u8>,
     /// Number of removed items.
     pub(super) items: u64,
     /// Why the first item was removed.
-    pub(super) reason: Option<Invalid>,
+    pub(super) reason: Option<InvalidReason>,
 }
 
 /// Removes invalid items from a validated request. Returns `None` if there are none.
-pub(super) fn remove(signal: Signal, body: &[u8]) -> Option<Removed> {
+pub(super) fn remove(signal: Signal, body: &[u8]) -> Option<FilteredRequest> {
     let (mut items, mut reason) = (0, None);
-    let mut refuse = |count: u64, why: Invalid| {
+    let mut refuse = |count: u64, why: InvalidReason| {
         items += count;
         if count > 0 {
             reason.get_or_insert(why);
@@ -71,7 +71,7 @@ pub(super) fn remove(signal: Signal, body: &[u8]) -> Option<Removed> {
                     Signal::Metrics => {
                         let metric = Metric::new(entry.bytes());
                         if metric.name().is_empty() {
-                            refuse(metric.count_points(), Invalid::NoName);
+                            refuse(metric.count_points(), InvalidReason::NoName);
                             return entry.remove();
                         }
                         let exemplars = metric.kind().and_then(MetricKind::exemplars);
@@ -92,30 +92,30 @@ pub(super) fn remove(signal: Signal, body: &[u8]) -> Option<Removed> {
             });
         });
     })?;
-    Some(Removed {
+    Some(FilteredRequest {
         body,
         items,
         reason,
     })
 }
 
-fn span(span: &[u8]) -> Option<Invalid> {
+fn span(span: &[u8]) -> Option<InvalidReason> {
     let is_set = |number| field::bytes(span, number).is_some_and(|id| id.iter().any(|b| *b != 0));
     ids(span, 1, 2)
         .or_else(|| ids(span, 1, 4))
         .or_else(|| field::all(span, 13).find_map(|link| ids(link, 1, 2)))
-        .or_else(|| (!is_set(1)).then_some(Invalid::NoTraceId))
-        .or_else(|| (!is_set(2)).then_some(Invalid::NoSpanId))
+        .or_else(|| (!is_set(1)).then_some(InvalidReason::NoTraceId))
+        .or_else(|| (!is_set(2)).then_some(InvalidReason::NoSpanId))
 }
 
 /// Checks the lengths of the IDs in the given fields.
-fn ids(message: &[u8], trace: u32, span: u32) -> Option<Invalid> {
+fn ids(message: &[u8], trace: u32, span: u32) -> Option<InvalidReason> {
     Fields::new(message).find_map(|field| {
         let length = field.value.bytes()?.len();
         let is_wrong = |number, wanted| field.number == number && length != 0 && length != wanted;
         match (is_wrong(trace, TRACE_ID), is_wrong(span, SPAN_ID)) {
-            (true, _) => Some(Invalid::TraceId(length)),
-            (_, true) => Some(Invalid::SpanId(length)),
+            (true, _) => Some(InvalidReason::TraceId(length)),
+            (_, true) => Some(InvalidReason::SpanId(length)),
             _ => None,
         }
     })

@@ -5,18 +5,18 @@ use std::str;
 
 use crate::budget::NESTING;
 use crate::field::Fields;
-use crate::schema::{Kind, Name};
+use crate::schema::{FieldKind, MessageName};
 
 /// Replaces an invalid byte. It is one byte long, so no length prefix changes.
 const MARK: u8 = b'?';
 
 /// Replaces invalid UTF-8 bytes in the strings of a message of type `root`. Data after a malformed
 /// field may stay unrepaired.
-pub(crate) fn replace_invalid_utf8(root: Name, message: &mut [u8]) {
+pub(crate) fn replace_invalid_utf8(root: MessageName, message: &mut [u8]) {
     replace_within(root, message, NESTING);
 }
 
-fn replace_within(name: Name, message: &mut [u8], levels: u32) {
+fn replace_within(name: MessageName, message: &mut [u8], levels: u32) {
     let start = message.as_ptr() as usize;
     let contents: Vec<(u32, Range<usize>)> = Fields::new(message)
         .filter_map(|field| {
@@ -28,8 +28,10 @@ fn replace_within(name: Name, message: &mut [u8], levels: u32) {
     for (number, range) in contents {
         let content = &mut message[range];
         match name.field(number).map(|field| field.kind) {
-            Some(Kind::Text) => replace_in_text(content),
-            Some(Kind::Message(inner)) if levels > 0 => replace_within(inner, content, levels - 1),
+            Some(FieldKind::Text) => replace_in_text(content),
+            Some(FieldKind::Message(inner)) if levels > 0 => {
+                replace_within(inner, content, levels - 1)
+            }
             _ => {}
         }
     }

@@ -3,16 +3,16 @@
 use std::mem::size_of;
 
 use super::table::{IDENTIFIABLE, MessageTable};
-use crate::error::{RawError, Reason};
+use crate::error::{RawError, WireErrorKind};
 use crate::{Budget, Counts};
 
 /// Vectors grow by doubling, so each element may cost twice its size.
 pub(super) const GROWTH: u64 = 2;
 
-/// Value of [`Counter::seen`] once all required fields were seen.
+/// Value of [`BudgetCounter::seen`] once all required fields were seen.
 const ALL: u8 = 3;
 
-pub(super) struct Counter {
+pub(super) struct BudgetCounter {
     counts: Counts,
     elements: u64,
     heap: u64,
@@ -26,7 +26,7 @@ pub(super) struct Counter {
     since: u64,
 }
 
-impl Counter {
+impl BudgetCounter {
     pub(super) fn new(budget: &Budget) -> Self {
         Self {
             counts: Counts::default(),
@@ -108,7 +108,7 @@ impl Counter {
     fn element(&mut self, at: usize) -> Result<(), RawError> {
         self.counts.elements = self.counts.elements.wrapping_add(1);
         if self.counts.elements > self.elements {
-            return Err(RawError::new(at, Reason::Elements(self.elements)));
+            return Err(RawError::new(at, WireErrorKind::Elements(self.elements)));
         }
         Ok(())
     }
@@ -119,7 +119,7 @@ impl Counter {
         self.counts.resources = self.marks as u32;
         self.counts.invalid += self.marks / IDENTIFIABLE - self.identified;
         if self.counts.heap_estimate > self.heap {
-            return Err(RawError::new(len, Reason::Heap(self.heap)));
+            return Err(RawError::new(len, WireErrorKind::Heap(self.heap)));
         }
         Ok(self.counts)
     }

@@ -1,7 +1,7 @@
 //! Skips unknown fields under the same rules as a decoder.
 
 use super::{delimited, fixed, number};
-use crate::error::{RawError, Reason};
+use crate::error::{RawError, WireErrorKind};
 use crate::varint;
 
 /// Returns the end of the unknown field whose tag is at `at`. `left` of `levels` nesting levels
@@ -21,19 +21,19 @@ pub(super) fn unknown(
 #[cold]
 pub(super) fn mismatch(window: &[u8], at: usize) -> RawError {
     match key(window, at) {
-        Ok((_, 4, _)) => RawError::new(at, Reason::Group),
-        Ok(_) => RawError::new(at, Reason::WireType),
+        Ok((_, 4, _)) => RawError::new(at, WireErrorKind::Group),
+        Ok(_) => RawError::new(at, WireErrorKind::WireType),
         Err(fault) => fault,
     }
 }
 
 /// Returns the field number, wire type and value offset of the tag at `at`.
 fn key(window: &[u8], at: usize) -> Result<(u32, u8, usize), RawError> {
-    let (key, value) = varint::read(window, at).ok_or(RawError::new(at, Reason::Number))?;
-    let key = u32::try_from(key).map_err(|_| RawError::new(at, Reason::Key))?;
+    let (key, value) = varint::read(window, at).ok_or(RawError::new(at, WireErrorKind::Number))?;
+    let key = u32::try_from(key).map_err(|_| RawError::new(at, WireErrorKind::Key))?;
     let wire_type = (key & 7) as u8;
     if key >> 3 == 0 || wire_type > 5 {
-        return Err(RawError::new(at, Reason::Key));
+        return Err(RawError::new(at, WireErrorKind::Key));
     }
     Ok((key >> 3, wire_type, value))
 }
@@ -47,7 +47,7 @@ fn skip(
     left: usize,
 ) -> Result<usize, RawError> {
     if left == 0 {
-        return Err(RawError::new(start, Reason::Depth(levels as u32)));
+        return Err(RawError::new(start, WireErrorKind::Depth(levels as u32)));
     }
     match wire_type {
         0 => number(window, start, value),
@@ -55,7 +55,7 @@ fn skip(
         2 => Ok(delimited(window, start, value)?.1),
         5 => fixed(window, start, value, 4),
         3 => group(window, start, value, levels, left),
-        _ => Err(RawError::new(start, Reason::Group)),
+        _ => Err(RawError::new(start, WireErrorKind::Group)),
     }
 }
 
@@ -72,7 +72,7 @@ fn group(
         let (inner, wire_type, value) = key(window, at)?;
         if wire_type == 4 {
             if inner != number {
-                return Err(RawError::new(at, Reason::Group));
+                return Err(RawError::new(at, WireErrorKind::Group));
             }
             return Ok(value);
         }

@@ -6,10 +6,10 @@
 use std::mem::size_of;
 
 use super::counter::GROWTH;
-use crate::error::{RawError, Reason};
+use crate::error::{RawError, WireErrorKind};
 use crate::otlp::{common, logs, metrics, resource, trace};
 use crate::prometheus::messages::{self as prometheus, v1, v2};
-use crate::schema::{Field, Kind, Label, Name};
+use crate::schema::{FieldDescriptor, FieldKind, FieldLabel, MessageName};
 use crate::varint;
 
 /// Number of tags in the table: every wire type of fields up to 17, the highest in the schema.
@@ -17,7 +17,7 @@ const KEYS: usize = 18 << 3;
 
 /// What the validator does for a tag.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Action {
+pub(super) enum TagAction {
     Varint,
     Fixed32,
     Fixed64,
@@ -29,8 +29,8 @@ pub(super) enum Action {
     OwnId(u8),
     /// A required name.
     OwnName,
-    Message(Name),
-    Repeated(Scalar),
+    Message(MessageName),
+    Repeated(ScalarKind),
     /// An unknown field, skipped according to its wire type.
     Unknown,
     /// A known field with the wrong wire type, or an invalid tag.
@@ -39,7 +39,7 @@ pub(super) enum Action {
 
 /// A non-message value of a repeated field.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Scalar {
+pub(super) enum ScalarKind {
     Text,
     Varint,
     Fixed64,
@@ -50,7 +50,7 @@ pub(super) enum Scalar {
 /// What the validator needs to know about a message type.
 #[derive(Clone, Copy)]
 pub(super) struct MessageTable {
-    pub(super) actions: [Action; KEYS],
+    pub(super) actions: [TagAction; KEYS],
     /// Estimated decoded size in bytes.
     pub(super) heap: u32,
     pub(super) is_item: bool,
@@ -64,11 +64,11 @@ const RESOURCE: u64 = 1;
 /// One message with required fields in [`MessageTable::marks`].
 pub(super) const IDENTIFIABLE: u64 = 1 << 32;
 
-static TABLES: [MessageTable; Name::ALL.len()] = {
-    let mut shapes = [MessageTable::new(Name::ALL[0]); Name::ALL.len()];
+static TABLES: [MessageTable; MessageName::ALL.len()] = {
+    let mut shapes = [MessageTable::new(MessageName::ALL[0]); MessageName::ALL.len()];
     let mut index = 1;
     while index < shapes.len() {
-        shapes[index] = MessageTable::new(Name::ALL[index]);
+        shapes[index] = MessageTable::new(MessageName::ALL[index]);
         index += 1;
     }
     shapes
@@ -76,17 +76,17 @@ static TABLES: [MessageTable; Name::ALL.len()] = {
 
 impl MessageTable {
     #[inline(always)]
-    pub(super) fn of(name: Name) -> &'static Self {
+    pub(super) fn of(name: MessageName) -> &'static Self {
         &TABLES[name as usize]
     }
 
-    const fn new(name: Name) -> Self {
-        let mut actions = [Action::Unknown; KEYS];
+    const fn new(name: MessageName) -> Self {
+        let mut actions = [TagAction::Unknown; KEYS];
         let mut key = 0;
         while key < KEYS {
             // Wire types 6 and 7 do not exist, 4 ends a group, and there is no field 0.
             if matches!(key & 7, 4 | 6 | 7) || key >> 3 == 0 {
-                actions[key] = Action::Mismatch;
+                actions[key] = TagAction::Mismatch;
             }
             key += 1;
         }
@@ -110,47 +110,51 @@ impl MessageTable {
 
     /// Returns the action and value offset for the multi-byte tag at `at`.
     #[inline(never)]
-    pub(super) fn long_key(&self, window: &[u8], at: usize) -> Result<(Action, usize), RawError> {
+    pub(super) fn long_key(
+        &self,
+        window: &[u8],
+        at: usize,
+    ) -> Result<(TagAction, usize), RawError> {
         let Some((key, value)) = varint::read(window, at) else {
-            return Err(RawError::new(at, Reason::Number));
+            return Err(RawError::new(at, WireErrorKind::Number));
         };
         let action = usize::try_from(key)
             .ok()
             .and_then(|key| self.actions.get(key));
-        Ok((action.copied().unwrap_or(Action::Unknown), value))
+        Ok((action.copied().unwrap_or(TagAction::Unknown), value))
     }
 }
 
 /// Fills in the rows of one field. `identity` lists the message's required fields.
-const fn fill(actions: &mut [Action; KEYS], field: &Field, identity: &[u32]) {
+const fn fill(actions: &mut [TagAction; KEYS], field: &FieldDescriptor, identity: &[u32]) {
     let base = (field.number as usize) << 3;
     let wire_type = field.kind.wire_type() as usize;
     let mut row = base;
     while row < base + 8 {
-        actions[row] = Action::Mismatch;
+        actions[row] = TagAction::Mismatch;
         row += 1;
     }
-    let repeated = matches!(field.label, Label::Repeated);
+    let repeated = matches!(field.label, FieldLabel::Repeated);
     let identifies = contains(identity, field.number);
     actions[base + wire_type] = match (field.kind, wire_type) {
-        (Kind::Message(name), _) => Action::Message(name),
-        (Kind::Text, _) if repeated => Action::Repeated(Scalar::Text),
-        (Kind::Text, _) if identifies => Action::OwnName,
-        (Kind::Text, _) => Action::Text,
-        (Kind::Id(length), _) if identifies => Action::OwnId(length),
-        (Kind::Id(length), _) => Action::Id(length),
-        (_, 0) if repeated => Action::Repeated(Scalar::Varint),
-        (_, 1) if repeated => Action::Repeated(Scalar::Fixed64),
-        (_, 0) => Action::Varint,
-        (_, 1) => Action::Fixed64,
-        (_, 5) => Action::Fixed32,
-        _ => Action::Bytes,
+        (FieldKind::Message(name), _) => TagAction::Message(name),
+        (FieldKind::Text, _) if repeated => TagAction::Repeated(ScalarKind::Text),
+        (FieldKind::Text, _) if identifies => TagAction::OwnName,
+        (FieldKind::Text, _) => TagAction::Text,
+        (FieldKind::Id(length), _) if identifies => TagAction::OwnId(length),
+        (FieldKind::Id(length), _) => TagAction::Id(length),
+        (_, 0) if repeated => TagAction::Repeated(ScalarKind::Varint),
+        (_, 1) if repeated => TagAction::Repeated(ScalarKind::Fixed64),
+        (_, 0) => TagAction::Varint,
+        (_, 1) => TagAction::Fixed64,
+        (_, 5) => TagAction::Fixed32,
+        _ => TagAction::Bytes,
     };
     if repeated && wire_type == 0 {
-        actions[base + 2] = Action::Repeated(Scalar::PackedVarints);
+        actions[base + 2] = TagAction::Repeated(ScalarKind::PackedVarints);
     }
     if repeated && wire_type == 1 {
-        actions[base + 2] = Action::Repeated(Scalar::PackedFixed64s);
+        actions[base + 2] = TagAction::Repeated(ScalarKind::PackedFixed64s);
     }
 }
 
@@ -166,62 +170,64 @@ const fn contains(numbers: &[u32], number: u32) -> bool {
 }
 
 /// The size of the decoded struct.
-const fn size(name: Name) -> usize {
+const fn size(name: MessageName) -> usize {
     match name {
         // Requests live on the stack, and responses are never validated.
-        Name::LogsRequest
-        | Name::MetricsRequest
-        | Name::TracesRequest
-        | Name::LogsResponse
-        | Name::LogsPartialSuccess
-        | Name::MetricsResponse
-        | Name::MetricsPartialSuccess
-        | Name::TracesResponse
-        | Name::TracesPartialSuccess
-        | Name::WriteRequest
-        | Name::WriteRequestV2 => 0,
-        Name::ResourceLogs => size_of::<logs::v1::ResourceLogs>(),
-        Name::ScopeLogs => size_of::<logs::v1::ScopeLogs>(),
-        Name::LogRecord => size_of::<logs::v1::LogRecord>(),
-        Name::ResourceMetrics => size_of::<metrics::v1::ResourceMetrics>(),
-        Name::ScopeMetrics => size_of::<metrics::v1::ScopeMetrics>(),
-        Name::Metric => size_of::<metrics::v1::Metric>(),
-        Name::Gauge => size_of::<metrics::v1::Gauge>(),
-        Name::Sum => size_of::<metrics::v1::Sum>(),
-        Name::Histogram => size_of::<metrics::v1::Histogram>(),
-        Name::ExponentialHistogram => size_of::<metrics::v1::ExponentialHistogram>(),
-        Name::Summary => size_of::<metrics::v1::Summary>(),
-        Name::NumberDataPoint => size_of::<metrics::v1::NumberDataPoint>(),
-        Name::HistogramDataPoint => size_of::<metrics::v1::HistogramDataPoint>(),
-        Name::ExponentialHistogramDataPoint => {
+        MessageName::LogsRequest
+        | MessageName::MetricsRequest
+        | MessageName::TracesRequest
+        | MessageName::LogsResponse
+        | MessageName::LogsPartialSuccess
+        | MessageName::MetricsResponse
+        | MessageName::MetricsPartialSuccess
+        | MessageName::TracesResponse
+        | MessageName::TracesPartialSuccess
+        | MessageName::WriteRequest
+        | MessageName::WriteRequestV2 => 0,
+        MessageName::ResourceLogs => size_of::<logs::v1::ResourceLogs>(),
+        MessageName::ScopeLogs => size_of::<logs::v1::ScopeLogs>(),
+        MessageName::LogRecord => size_of::<logs::v1::LogRecord>(),
+        MessageName::ResourceMetrics => size_of::<metrics::v1::ResourceMetrics>(),
+        MessageName::ScopeMetrics => size_of::<metrics::v1::ScopeMetrics>(),
+        MessageName::Metric => size_of::<metrics::v1::Metric>(),
+        MessageName::Gauge => size_of::<metrics::v1::Gauge>(),
+        MessageName::Sum => size_of::<metrics::v1::Sum>(),
+        MessageName::Histogram => size_of::<metrics::v1::Histogram>(),
+        MessageName::ExponentialHistogram => size_of::<metrics::v1::ExponentialHistogram>(),
+        MessageName::Summary => size_of::<metrics::v1::Summary>(),
+        MessageName::NumberDataPoint => size_of::<metrics::v1::NumberDataPoint>(),
+        MessageName::HistogramDataPoint => size_of::<metrics::v1::HistogramDataPoint>(),
+        MessageName::ExponentialHistogramDataPoint => {
             size_of::<metrics::v1::ExponentialHistogramDataPoint>()
         }
-        Name::Buckets => size_of::<metrics::v1::exponential_histogram_data_point::Buckets>(),
-        Name::SummaryDataPoint => size_of::<metrics::v1::SummaryDataPoint>(),
-        Name::ValueAtQuantile => size_of::<metrics::v1::summary_data_point::ValueAtQuantile>(),
-        Name::Exemplar => size_of::<metrics::v1::Exemplar>(),
-        Name::ResourceSpans => size_of::<trace::v1::ResourceSpans>(),
-        Name::ScopeSpans => size_of::<trace::v1::ScopeSpans>(),
-        Name::Span => size_of::<trace::v1::Span>(),
-        Name::Event => size_of::<trace::v1::span::Event>(),
-        Name::Link => size_of::<trace::v1::span::Link>(),
-        Name::SpanStatus => size_of::<trace::v1::Status>(),
-        Name::Resource => size_of::<resource::v1::Resource>(),
-        Name::EntityRef => size_of::<common::v1::EntityRef>(),
-        Name::Scope => size_of::<common::v1::InstrumentationScope>(),
-        Name::KeyValue => size_of::<common::v1::KeyValue>(),
-        Name::AnyValue => size_of::<common::v1::AnyValue>(),
-        Name::ArrayValue => size_of::<common::v1::ArrayValue>(),
-        Name::KeyValueList => size_of::<common::v1::KeyValueList>(),
-        Name::WriteSeries => size_of::<v1::TimeSeries>(),
-        Name::WriteLabel => size_of::<v1::Label>(),
-        Name::WriteSample => size_of::<v1::Sample>(),
-        Name::WriteExemplar => size_of::<v1::Exemplar>(),
-        Name::WriteMetadata => size_of::<v1::MetricMetadata>(),
-        Name::NativeHistogram => size_of::<prometheus::Histogram>(),
-        Name::BucketSpan => size_of::<prometheus::BucketSpan>(),
-        Name::WriteSeriesV2 => size_of::<v2::TimeSeries>(),
-        Name::WriteExemplarV2 => size_of::<v2::Exemplar>(),
-        Name::WriteMetadataV2 => size_of::<v2::Metadata>(),
+        MessageName::Buckets => size_of::<metrics::v1::exponential_histogram_data_point::Buckets>(),
+        MessageName::SummaryDataPoint => size_of::<metrics::v1::SummaryDataPoint>(),
+        MessageName::ValueAtQuantile => {
+            size_of::<metrics::v1::summary_data_point::ValueAtQuantile>()
+        }
+        MessageName::Exemplar => size_of::<metrics::v1::Exemplar>(),
+        MessageName::ResourceSpans => size_of::<trace::v1::ResourceSpans>(),
+        MessageName::ScopeSpans => size_of::<trace::v1::ScopeSpans>(),
+        MessageName::Span => size_of::<trace::v1::Span>(),
+        MessageName::Event => size_of::<trace::v1::span::Event>(),
+        MessageName::Link => size_of::<trace::v1::span::Link>(),
+        MessageName::SpanStatus => size_of::<trace::v1::Status>(),
+        MessageName::Resource => size_of::<resource::v1::Resource>(),
+        MessageName::EntityRef => size_of::<common::v1::EntityRef>(),
+        MessageName::Scope => size_of::<common::v1::InstrumentationScope>(),
+        MessageName::KeyValue => size_of::<common::v1::KeyValue>(),
+        MessageName::AnyValue => size_of::<common::v1::AnyValue>(),
+        MessageName::ArrayValue => size_of::<common::v1::ArrayValue>(),
+        MessageName::KeyValueList => size_of::<common::v1::KeyValueList>(),
+        MessageName::WriteSeries => size_of::<v1::TimeSeries>(),
+        MessageName::WriteLabel => size_of::<v1::Label>(),
+        MessageName::WriteSample => size_of::<v1::Sample>(),
+        MessageName::WriteExemplar => size_of::<v1::Exemplar>(),
+        MessageName::WriteMetadata => size_of::<v1::MetricMetadata>(),
+        MessageName::NativeHistogram => size_of::<prometheus::Histogram>(),
+        MessageName::BucketSpan => size_of::<prometheus::BucketSpan>(),
+        MessageName::WriteSeriesV2 => size_of::<v2::TimeSeries>(),
+        MessageName::WriteExemplarV2 => size_of::<v2::Exemplar>(),
+        MessageName::WriteMetadataV2 => size_of::<v2::Metadata>(),
     }
 }

@@ -213,7 +213,7 @@ fn nesting_limit_matches_decoder() {
         }
     }
     let error = check(Signal::Logs, &nested(49, b""), &Budget::default()).unwrap_err();
-    assert_eq!(error.reason(), Reason::Depth(100));
+    assert_eq!(error.reason(), WireErrorKind::Depth(100));
     assert_eq!(
         error.to_string(),
         "more than 100 levels of nesting in resource_logs.scope_logs.log_records.body.array_value.\
@@ -233,7 +233,7 @@ fn depth_limit_applies_to_fast_path() {
         let checked = check(Signal::Logs, &body, &budget);
         assert_eq!(checked.is_ok(), accepted, "{depth}");
         if let Err(error) = checked {
-            assert_eq!(error.reason(), Reason::Depth(depth));
+            assert_eq!(error.reason(), WireErrorKind::Depth(depth));
         }
     }
 }
@@ -265,7 +265,7 @@ fn element_limit_stops_validation_early() {
         ..Budget::default()
     };
     let error = check(Signal::Traces, &body, &budget).unwrap_err();
-    assert_eq!(error.reason(), Reason::Heap(100_000));
+    assert_eq!(error.reason(), WireErrorKind::Heap(100_000));
     assert!(error.reason().is_limit());
 }
 

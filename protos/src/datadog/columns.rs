@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use super::tree::Tree;
+use super::tree::ValueTree;
 use crate::{
     field::{Fields, Value, all, bytes, varints},
     translate::{ElementCounter, FormatError},
@@ -52,7 +52,10 @@ const VALUES: u64 = 0xf0;
 /// # Errors
 /// Fails if a column is too short, an index is out of range, or the expanded series exceed the
 /// budget.
-pub(super) fn series<'a>(payload: &'a [u8], elements: &mut ElementCounter) -> Result<Tree<'a>> {
+pub(super) fn series<'a>(
+    payload: &'a [u8],
+    elements: &mut ElementCounter,
+) -> Result<ValueTree<'a>> {
     let mut fields = Fields::new(payload);
     fields.by_ref().for_each(drop);
     fields.finish()?;
@@ -100,8 +103,8 @@ pub(super) fn series<'a>(payload: &'a [u8], elements: &mut ElementCounter) -> Re
                 _ => return Err(FormatError::new("unknown value type")),
             };
             points.push(map([
-                ("timestamp", Tree::Int(time.into())),
-                ("value", Tree::Double(value)),
+                ("timestamp", ValueTree::Int(time.into())),
+                ("value", ValueTree::Double(value)),
             ]));
         }
         all.push(map([
@@ -109,12 +112,12 @@ pub(super) fn series<'a>(payload: &'a [u8], elements: &mut ElementCounter) -> Re
             ("tags", tags.clone()),
             ("resources", resources.clone()),
             ("source_type_name", source.clone()),
-            ("type", Tree::Int((kind & 0xf).into())),
-            ("interval", Tree::Int(interval.into())),
-            ("points", Tree::List(points)),
+            ("type", ValueTree::Int((kind & 0xf).into())),
+            ("interval", ValueTree::Int(interval.into())),
+            ("points", ValueTree::List(points)),
         ]));
     }
-    Ok(map([("series", Tree::List(all))]))
+    Ok(map([("series", ValueTree::List(all))]))
 }
 
 /// Returns the next value of a column.
@@ -123,11 +126,11 @@ fn next<T>(column: &mut impl Iterator<Item = Result<T>>) -> Result<T> {
     next.unwrap_or_else(|| Err(FormatError::new("a column is too short")))
 }
 
-fn map<'a, const N: usize>(members: [(&'static str, Tree<'a>); N]) -> Tree<'a> {
+fn map<'a, const N: usize>(members: [(&'static str, ValueTree<'a>); N]) -> ValueTree<'a> {
     let members = members.into_iter();
-    Tree::Map(
+    ValueTree::Map(
         members
-            .map(|(name, value)| (Tree::Text(name.into()), value))
+            .map(|(name, value)| (ValueTree::Text(name.into()), value))
             .collect(),
     )
 }
@@ -137,17 +140,17 @@ fn signed(zigzag: u64) -> i64 {
 }
 
 /// Looks up a dictionary entry.
-fn found<'t, 'a>(dictionary: &'t [Tree<'a>], index: i64) -> Result<&'t Tree<'a>> {
+fn found<'t, 'a>(dictionary: &'t [ValueTree<'a>], index: i64) -> Result<&'t ValueTree<'a>> {
     let found = usize::try_from(index).ok();
     let found = found.and_then(|index| dictionary.get(index));
     found.ok_or_else(|| FormatError::new("dictionary index is out of range"))
 }
 
 /// Number of elements that a copy counts as.
-fn weight(tree: &Tree<'_>) -> u64 {
+fn weight(tree: &ValueTree<'_>) -> u64 {
     match tree {
-        Tree::List(list) => 1 + list.iter().map(weight).sum::<u64>(),
-        Tree::Map(members) => 1 + members.iter().map(|(_, value)| weight(value)).sum::<u64>(),
+        ValueTree::List(list) => 1 + list.iter().map(weight).sum::<u64>(),
+        ValueTree::Map(members) => 1 + members.iter().map(|(_, value)| weight(value)).sum::<u64>(),
         text => 1 + text.text().len() as u64 / 32,
     }
 }
@@ -176,21 +179,22 @@ fn fixed(data: &[u8], column: u32) -> impl Iterator<Item = Result<f64>> {
 
 /// The dictionaries that series refer to. Entry 0 of each is empty.
 struct Dictionaries<'a> {
-    names: Vec<Tree<'a>>,
-    tag_sets: Vec<Tree<'a>>,
-    resource_sets: Vec<Tree<'a>>,
-    sources: Vec<Tree<'a>>,
+    names: Vec<ValueTree<'a>>,
+    tag_sets: Vec<ValueTree<'a>>,
+    resource_sets: Vec<ValueTree<'a>>,
+    sources: Vec<ValueTree<'a>>,
 }
 
 impl<'a> Dictionaries<'a> {
     /// Reads the dictionaries of `data` and adds the `common` tags and resources to every set.
     fn new(data: &'a [u8], common: &'a [u8], elements: &mut ElementCounter) -> Result<Self> {
-        let mut read = |dictionary| texts(bytes(data, dictionary).unwrap_or_default(), elements);
+        let mut read =
+            |dictionary| read_strings(bytes(data, dictionary).unwrap_or_default(), elements);
         let (names, tags) = (read(NAMES)?, read(TAGS)?);
         let (resources, sources) = (read(RESOURCES)?, read(SOURCES)?);
-        let lossy = |text: &'a [u8]| Tree::Text(String::from_utf8_lossy(text));
-        let common_tags: Vec<Tree<'a>> = all(common, 1).map(lossy).collect();
-        let common_resources: Vec<Tree<'a>> = all(common, 2).map(lossy).collect();
+        let lossy = |text: &'a [u8]| ValueTree::Text(String::from_utf8_lossy(text));
+        let common_tags: Vec<ValueTree<'a>> = all(common, 1).map(lossy).collect();
+        let common_resources: Vec<ValueTree<'a>> = all(common, 2).map(lossy).collect();
         Ok(Self {
             names,
             tag_sets: tag_sets(data, &tags, &common_tags, elements)?,
@@ -201,8 +205,11 @@ impl<'a> Dictionaries<'a> {
 }
 
 /// Reads a dictionary of length-prefixed strings.
-fn texts<'a>(mut rest: &'a [u8], elements: &mut ElementCounter) -> Result<Vec<Tree<'a>>> {
-    let mut texts = vec![Tree::Text(Cow::Borrowed(""))];
+fn read_strings<'a>(
+    mut rest: &'a [u8],
+    elements: &mut ElementCounter,
+) -> Result<Vec<ValueTree<'a>>> {
+    let mut texts = vec![ValueTree::Text(Cow::Borrowed(""))];
     while !rest.is_empty() {
         elements.count()?;
         let text = varint::read(rest, 0).and_then(|(length, at)| {
@@ -211,7 +218,7 @@ fn texts<'a>(mut rest: &'a [u8], elements: &mut ElementCounter) -> Result<Vec<Tr
             Some(text)
         });
         let text = text.ok_or_else(|| FormatError::new("truncated string in dictionary"))?;
-        texts.push(Tree::Text(String::from_utf8_lossy(text)));
+        texts.push(ValueTree::Text(String::from_utf8_lossy(text)));
     }
     Ok(texts)
 }
@@ -219,12 +226,12 @@ fn texts<'a>(mut rest: &'a [u8], elements: &mut ElementCounter) -> Result<Vec<Tr
 /// Reads length-prefixed tag sets. A negative index includes all tags of an earlier set.
 fn tag_sets<'a>(
     data: &[u8],
-    tags: &[Tree<'a>],
-    common: &[Tree<'a>],
+    tags: &[ValueTree<'a>],
+    common: &[ValueTree<'a>],
     elements: &mut ElementCounter,
-) -> Result<Vec<Tree<'a>>> {
+) -> Result<Vec<ValueTree<'a>>> {
     let mut numbers = varints(data, TAG_SETS).map(|number| Ok(signed(number)));
-    let mut sets = vec![Tree::List(Vec::new())];
+    let mut sets = vec![ValueTree::List(Vec::new())];
     while let Some(length) = numbers.next().transpose()? {
         let (mut set, mut index) = (Vec::new(), 0_i64);
         for _ in 0..length {
@@ -238,10 +245,10 @@ fn tag_sets<'a>(
                 set.push(tag.clone());
             }
         }
-        sets.push(Tree::List(set));
+        sets.push(ValueTree::List(set));
     }
     for set in &mut sets {
-        let Tree::List(set) = set else { continue };
+        let ValueTree::List(set) = set else { continue };
         for tag in common {
             elements.take(weight(tag))?;
             set.push(tag.clone());
@@ -253,12 +260,13 @@ fn tag_sets<'a>(
 /// Reads resource sets, such as a host and a device.
 fn resource_sets<'a>(
     data: &[u8],
-    texts: &[Tree<'a>],
-    common: &[Tree<'a>],
+    texts: &[ValueTree<'a>],
+    common: &[ValueTree<'a>],
     elements: &mut ElementCounter,
-) -> Result<Vec<Tree<'a>>> {
-    let resource =
-        |kind: &Tree<'a>, name: &Tree<'a>| map([("type", kind.clone()), ("name", name.clone())]);
+) -> Result<Vec<ValueTree<'a>>> {
+    let resource = |kind: &ValueTree<'a>, name: &ValueTree<'a>| {
+        map([("type", kind.clone()), ("name", name.clone())])
+    };
     let mut kinds = varints(data, RESOURCE_TYPES).map(|number| Ok(signed(number)));
     let mut names = varints(data, RESOURCE_NAMES).map(|number| Ok(signed(number)));
     let mut sets = vec![Vec::new()];
@@ -279,7 +287,7 @@ fn resource_sets<'a>(
             elements.take(weight(&resource))?;
             set.push(resource);
         }
-        Ok(Tree::List(set))
+        Ok(ValueTree::List(set))
     });
     sets.collect()
 }

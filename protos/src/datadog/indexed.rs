@@ -1,6 +1,6 @@
 //! The indexed span format with a string table, which agents send since version 7.73.
 
-use super::tree::Tree;
+use super::tree::ValueTree;
 use crate::translate::{ElementCounter, FormatError};
 
 type Result<T> = std::result::Result<T, FormatError>;
@@ -32,39 +32,39 @@ const TRACE_ID_HIGH: &str = "_dd.p.tid";
 /// # Errors
 /// Fails if an index is out of range or the expanded strings exceed the budget.
 pub(super) fn resolve_strings<'a>(
-    payload: &Tree<'a>,
+    payload: &ValueTree<'a>,
     elements: &mut ElementCounter,
-) -> Result<Tree<'a>> {
+) -> Result<ValueTree<'a>> {
     let mut texts = StringTable {
         all: payload.get("texts").elements(),
         elements,
     };
     let mut members = texts.of(payload, &TRACER_FIELDS)?;
     let tags = texts.attributes(payload.get("attributes"))?;
-    members.push(named("tags", Tree::Map(tags)));
+    members.push(named("tags", ValueTree::Map(tags)));
     let chunks = payload.get("chunks").elements().iter();
     let chunks = chunks.map(|chunk| texts.chunk(chunk));
     let chunks = chunks.collect::<Result<_>>()?;
-    members.push(named("chunks", Tree::List(chunks)));
-    Ok(Tree::Map(members))
+    members.push(named("chunks", ValueTree::List(chunks)));
+    Ok(ValueTree::Map(members))
 }
 
-fn named<'a>(name: &'static str, value: Tree<'a>) -> (Tree<'a>, Tree<'a>) {
-    (Tree::Text(name.into()), value)
+fn named<'a>(name: &'static str, value: ValueTree<'a>) -> (ValueTree<'a>, ValueTree<'a>) {
+    (ValueTree::Text(name.into()), value)
 }
 
 /// The string table of a payload.
 struct StringTable<'t, 'a> {
-    all: &'t [Tree<'a>],
+    all: &'t [ValueTree<'a>],
     elements: &'t mut ElementCounter,
 }
 
 impl<'a> StringTable<'_, 'a> {
     /// Returns the string at an index. Index 0 is the empty string and marks an absent field.
-    fn at(&mut self, index: &Tree<'a>) -> Result<Tree<'a>> {
+    fn at(&mut self, index: &ValueTree<'a>) -> Result<ValueTree<'a>> {
         let index = index.uint();
         if index == 0 {
-            return Ok(Tree::Text("".into()));
+            return Ok(ValueTree::Text("".into()));
         }
         let (all, index) = (self.all, usize::try_from(index).ok());
         let found = index.and_then(|index| all.get(index));
@@ -76,21 +76,24 @@ impl<'a> StringTable<'_, 'a> {
     /// Resolves the named string fields of a message.
     fn of(
         &mut self,
-        message: &Tree<'a>,
+        message: &ValueTree<'a>,
         names: &[&'static str],
-    ) -> Result<Vec<(Tree<'a>, Tree<'a>)>> {
+    ) -> Result<Vec<(ValueTree<'a>, ValueTree<'a>)>> {
         let texts = names.iter().copied();
         let texts = texts.map(|name| Ok(named(name, self.at(message.get(name))?)));
         texts.collect()
     }
 
     /// Resolves attributes, skipping byte values, which only Datadog can interpret.
-    fn attributes(&mut self, entries: &Tree<'a>) -> Result<Vec<(Tree<'a>, Tree<'a>)>> {
+    fn attributes(
+        &mut self,
+        entries: &ValueTree<'a>,
+    ) -> Result<Vec<(ValueTree<'a>, ValueTree<'a>)>> {
         let mut attributes = Vec::new();
         for entry in entries.elements() {
             let key = self.at(entry.get("key"))?;
             match self.value(entry.get("value"))? {
-                Tree::Null => {}
+                ValueTree::Null => {}
                 value => attributes.push((key, value)),
             }
         }
@@ -98,26 +101,26 @@ impl<'a> StringTable<'_, 'a> {
     }
 
     /// Resolves a value, which has exactly one field set.
-    fn value(&mut self, value: &Tree<'a>) -> Result<Tree<'a>> {
+    fn value(&mut self, value: &ValueTree<'a>) -> Result<ValueTree<'a>> {
         let Some((kind, value)) = value.members().first() else {
-            return Ok(Tree::Null);
+            return Ok(ValueTree::Null);
         };
         Ok(match kind.text() {
             "text" => self.at(value)?,
-            "bool" => Tree::Bool(value.uint() > 0),
+            "bool" => ValueTree::Bool(value.uint() > 0),
             "list" => {
                 let values = value.get("values").elements().iter();
                 let values = values.map(|value| self.value(value));
-                Tree::List(values.collect::<Result<_>>()?)
+                ValueTree::List(values.collect::<Result<_>>()?)
             }
-            "map" => Tree::Map(self.attributes(value.get("values"))?),
+            "map" => ValueTree::Map(self.attributes(value.get("values"))?),
             // The wire type does not show that the integer is signed.
-            "int" => Tree::Int(value.int().into()),
+            "int" => ValueTree::Int(value.int().into()),
             _ => value.clone(),
         })
     }
 
-    fn chunk(&mut self, chunk: &Tree<'a>) -> Result<Tree<'a>> {
+    fn chunk(&mut self, chunk: &ValueTree<'a>) -> Result<ValueTree<'a>> {
         let [high, low] = halves(chunk.get("trace_id"));
         let spans = chunk.get("spans").elements().iter();
         let mut spans = spans
@@ -131,18 +134,18 @@ impl<'a> StringTable<'_, 'a> {
             let high = format!("{:016x}", high.uint());
             first
                 .meta
-                .push(named(TRACE_ID_HIGH, Tree::Text(high.into())));
+                .push(named(TRACE_ID_HIGH, ValueTree::Text(high.into())));
         }
-        Ok(Tree::Map(vec![
+        Ok(ValueTree::Map(vec![
             named("priority", chunk.get("priority").clone()),
             named(
                 "spans",
-                Tree::List(spans.into_iter().map(Span::into_tree).collect()),
+                ValueTree::List(spans.into_iter().map(PendingSpan::into_tree).collect()),
             ),
         ]))
     }
 
-    fn span(&mut self, span: &Tree<'a>, trace_id: Tree<'a>) -> Result<Span<'a>> {
+    fn span(&mut self, span: &ValueTree<'a>, trace_id: ValueTree<'a>) -> Result<PendingSpan<'a>> {
         let mut fields = self.of(span, &SPAN_FIELDS)?;
         fields.push(named("trace_id", trace_id));
         for name in ["span_id", "parent_id", "start", "duration", "error"] {
@@ -150,17 +153,17 @@ impl<'a> StringTable<'_, 'a> {
         }
         let links = span.get("span_links").elements().iter();
         let links = links.map(|link| self.link(link));
-        let links = Tree::List(links.collect::<Result<_>>()?);
+        let links = ValueTree::List(links.collect::<Result<_>>()?);
         fields.push(named("span_links", links));
         let events = span.get("span_events").elements().iter();
         let events = events.map(|event| self.event(event));
-        let events = Tree::List(events.collect::<Result<_>>()?);
+        let events = ValueTree::List(events.collect::<Result<_>>()?);
         fields.push(named("events", events));
 
         let attributes = self.attributes(span.get("attributes"))?.into_iter();
-        let (metrics, meta) =
-            attributes.partition(|(_, value)| matches!(value, Tree::Int(_) | Tree::Double(_)));
-        let mut span_read = Span {
+        let (metrics, meta) = attributes
+            .partition(|(_, value)| matches!(value, ValueTree::Int(_) | ValueTree::Double(_)));
+        let mut span_read = PendingSpan {
             fields,
             meta,
             metrics,
@@ -168,7 +171,7 @@ impl<'a> StringTable<'_, 'a> {
         let mut tags = self.of(span, &TAGS)?;
         let kind = usize::try_from(span.get("kind").uint()).ok();
         let kind = kind.and_then(|kind| KINDS.get(kind)).copied();
-        let kind = Tree::Text(kind.unwrap_or_default().into());
+        let kind = ValueTree::Text(kind.unwrap_or_default().into());
         tags.push(named("span.kind", kind));
         for (name, value) in tags {
             if !value.text().is_empty() && span_read.tag(name.text()).is_none() {
@@ -178,7 +181,7 @@ impl<'a> StringTable<'_, 'a> {
         Ok(span_read)
     }
 
-    fn link(&mut self, link: &Tree<'a>) -> Result<Tree<'a>> {
+    fn link(&mut self, link: &ValueTree<'a>) -> Result<ValueTree<'a>> {
         let [high, low] = halves(link.get("trace_id"));
         let mut fields = self.of(link, &["tracestate"])?;
         fields.extend([
@@ -188,48 +191,49 @@ impl<'a> StringTable<'_, 'a> {
             named("flags", link.get("flags").clone()),
             named(
                 "attributes",
-                Tree::Map(self.attributes(link.get("attributes"))?),
+                ValueTree::Map(self.attributes(link.get("attributes"))?),
             ),
         ]);
-        Ok(Tree::Map(fields))
+        Ok(ValueTree::Map(fields))
     }
 
-    fn event(&mut self, event: &Tree<'a>) -> Result<Tree<'a>> {
+    fn event(&mut self, event: &ValueTree<'a>) -> Result<ValueTree<'a>> {
         let mut fields = self.of(event, &["name"])?;
         let time = event.get("time_unix_nano").clone();
         fields.push(named("time_unix_nano", time));
         let attributes = self.attributes(event.get("attributes"))?;
-        fields.push(named("attributes", Tree::Map(attributes)));
-        Ok(Tree::Map(fields))
+        fields.push(named("attributes", ValueTree::Map(attributes)));
+        Ok(ValueTree::Map(fields))
     }
 }
 
 /// A span whose tags are still being collected.
-struct Span<'a> {
-    fields: Vec<(Tree<'a>, Tree<'a>)>,
-    meta: Vec<(Tree<'a>, Tree<'a>)>,
-    metrics: Vec<(Tree<'a>, Tree<'a>)>,
+struct PendingSpan<'a> {
+    fields: Vec<(ValueTree<'a>, ValueTree<'a>)>,
+    meta: Vec<(ValueTree<'a>, ValueTree<'a>)>,
+    metrics: Vec<(ValueTree<'a>, ValueTree<'a>)>,
 }
 
-impl<'a> Span<'a> {
-    fn tag(&self, wanted: &str) -> Option<&Tree<'a>> {
+impl<'a> PendingSpan<'a> {
+    fn tag(&self, wanted: &str) -> Option<&ValueTree<'a>> {
         let mut tags = self.meta.iter();
         let found = tags.find(|(name, _)| name.text() == wanted);
         found.map(|(_, value)| value)
     }
 
-    fn into_tree(mut self) -> Tree<'a> {
-        self.fields.push(named("meta", Tree::Map(self.meta)));
-        self.fields.push(named("metrics", Tree::Map(self.metrics)));
-        Tree::Map(self.fields)
+    fn into_tree(mut self) -> ValueTree<'a> {
+        self.fields.push(named("meta", ValueTree::Map(self.meta)));
+        self.fields
+            .push(named("metrics", ValueTree::Map(self.metrics)));
+        ValueTree::Map(self.fields)
     }
 }
 
 /// Splits a trace ID into its upper and lower halves.
-fn halves<'a>(id: &Tree<'a>) -> [Tree<'a>; 2] {
+fn halves<'a>(id: &ValueTree<'a>) -> [ValueTree<'a>; 2] {
     let id = match id {
-        Tree::Int(id) => id.cast_unsigned(),
+        ValueTree::Int(id) => id.cast_unsigned(),
         _ => 0,
     };
-    [id >> 64, id].map(|half| Tree::Int((half as u64).into()))
+    [id >> 64, id].map(|half| ValueTree::Int((half as u64).into()))
 }

@@ -9,7 +9,7 @@ use super::{
     metrics::resource_of,
     names::{split_tags, translated},
     span::full_trace_id,
-    tree::Tree,
+    tree::ValueTree,
 };
 use crate::{
     lenient::{self, MILLISECOND},
@@ -50,7 +50,7 @@ pub struct LogOptions {
 
 /// Adds a record. Empty records are the agent's connectivity checks and are skipped.
 pub(super) fn add(
-    record: &Tree<'_>,
+    record: &ValueTree<'_>,
     options: LogOptions,
     mut elements: ElementCounter,
     items: &mut RequestBuilder,
@@ -61,13 +61,13 @@ pub(super) fn add(
     let message = record.get("message");
     let inner = Some(message.text())
         .filter(|text| options.decode_json_message && text.trim_start().starts_with('{'))
-        .map(|text| Tree::json(text, &mut elements));
+        .map(|text| ValueTree::json(text, &mut elements));
     let inner = match inner {
         Some(Err(error)) if error.is_memory_limit() => return Err(error),
         Some(Ok(inner)) => inner,
-        _ => Tree::Null,
+        _ => ValueTree::Null,
     };
-    let fields = Fields {
+    let fields = LogFields {
         inner: &inner,
         outer: record,
     };
@@ -122,23 +122,23 @@ pub(super) fn add(
 }
 
 /// The fields of a record and of its JSON message. The message takes precedence.
-struct Fields<'t> {
-    inner: &'t Tree<'t>,
-    outer: &'t Tree<'t>,
+struct LogFields<'t> {
+    inner: &'t ValueTree<'t>,
+    outer: &'t ValueTree<'t>,
 }
 
-impl<'t> Fields<'t> {
+impl<'t> LogFields<'t> {
     /// Looks up a field. Some tracers nest `dd.*` fields in a `dd` object.
-    fn get(&self, name: &str) -> &'t Tree<'t> {
-        let nested = |fields: &'t Tree<'t>| match name.split_once('.') {
+    fn get(&self, name: &str) -> &'t ValueTree<'t> {
+        let nested = |fields: &'t ValueTree<'t>| match name.split_once('.') {
             Some((object, name)) => fields.get(object).get(name),
-            None => &Tree::Null,
+            None => &ValueTree::Null,
         };
         let places = [self.inner, self.outer].into_iter();
         let mut found = places.flat_map(|fields| [fields.get(name), nested(fields)]);
         found
-            .find(|found| **found != Tree::Null)
-            .unwrap_or(&Tree::Null)
+            .find(|found| **found != ValueTree::Null)
+            .unwrap_or(&ValueTree::Null)
     }
 
     /// Looks up a reserved attribute.
@@ -156,7 +156,7 @@ impl<'t> Fields<'t> {
     fn time(&self, date: fn(&str) -> Option<u64>) -> Option<u64> {
         [self.inner, self.outer].into_iter().find_map(|fields| {
             TIMES.iter().find_map(|name| match fields.get(name) {
-                Tree::Text(text) => match text.parse::<u64>() {
+                ValueTree::Text(text) => match text.parse::<u64>() {
                     Ok(time) => Some(lenient::timestamp(time, MILLISECOND)),
                     Err(_) => date(text),
                 },
@@ -189,7 +189,7 @@ impl<'t> Fields<'t> {
             .chain(inner)
             .filter_map(move |((name, value), is_inner)| {
                 let name = name.text();
-                let is_of_tracer = name == "dd" && matches!(value, Tree::Map(_));
+                let is_of_tracer = name == "dd" && matches!(value, ValueTree::Map(_));
                 (is_other(name, is_inner) && !is_of_tracer).then_some(())?;
                 Some((name, value.value()?))
             })

@@ -10,7 +10,7 @@ use opentelemetry_proto::tonic::{
 };
 use prost::Message;
 
-use super::{SCOPE, names::split_tags, sketch::point, tree::Tree};
+use super::{SCOPE, names::split_tags, sketch::point, tree::ValueTree};
 use crate::{
     lenient::{self, SECOND},
     translate::{AttributeMap, ElementCounter, FormatError, RequestBuilder},
@@ -30,8 +30,12 @@ struct SeriesIdentity {
 }
 
 impl SeriesIdentity {
-    fn new(host: &str, tags: &Tree<'_>, more: impl IntoIterator<Item = (String, String)>) -> Self {
-        let tags = tags.elements().iter().map(Tree::text);
+    fn new(
+        host: &str,
+        tags: &ValueTree<'_>,
+        more: impl IntoIterator<Item = (String, String)>,
+    ) -> Self {
+        let tags = tags.elements().iter().map(ValueTree::text);
         let (mut resource, attributes) = split_tags(host, tags);
         for (name, value) in more {
             resource.put_text(&name, value);
@@ -86,7 +90,7 @@ pub(super) fn resource_of(attributes: AttributeMap) -> Resource {
 
 /// Datadog metric types.
 #[derive(Clone, Copy, PartialEq)]
-enum Type {
+enum MetricType {
     Gauge,
     Count,
     /// A per-second average over the interval.
@@ -95,15 +99,15 @@ enum Type {
 
 /// Adds a v1 series.
 pub(super) fn add_series(
-    series: &Tree<'_>,
+    series: &ValueTree<'_>,
     elements: &mut ElementCounter,
     items: &mut RequestBuilder,
 ) -> Result<()> {
     let kind = match series.get("type").text() {
-        "count" => Type::Count,
-        "rate" => Type::Rate,
+        "count" => MetricType::Count,
+        "rate" => MetricType::Rate,
         // A series without a type is a gauge.
-        _ => Type::Gauge,
+        _ => MetricType::Gauge,
     };
     let index = SeriesIdentity::new(series.get("host").text(), series.get("tags"), None);
     let points = series.get("points").elements().iter();
@@ -116,14 +120,14 @@ pub(super) fn add_series(
 
 /// Adds a v2 series.
 pub(super) fn add_series_2(
-    series: &Tree<'_>,
+    series: &ValueTree<'_>,
     elements: &mut ElementCounter,
     items: &mut RequestBuilder,
 ) -> Result<()> {
     let kind = match series.get("type").uint() {
-        1 => Type::Count,
-        2 => Type::Rate,
-        _ => Type::Gauge,
+        1 => MetricType::Count,
+        2 => MetricType::Rate,
+        _ => MetricType::Gauge,
     };
     let (mut host, mut more) = ("", Vec::new());
     for resource in series.get("resources").elements() {
@@ -148,8 +152,8 @@ pub(super) fn add_series_2(
 }
 
 fn add(
-    series: &Tree<'_>,
-    (kind, index): (Type, &SeriesIdentity),
+    series: &ValueTree<'_>,
+    (kind, index): (MetricType, &SeriesIdentity),
     points: impl Iterator<Item = (u64, f64)>,
     elements: &mut ElementCounter,
     items: &mut RequestBuilder,
@@ -159,13 +163,13 @@ fn add(
         elements.count()?;
         let time = lenient::timestamp(time, SECOND);
         let value = match (kind, interval) {
-            (Type::Rate, 1..) => value * interval as f64,
+            (MetricType::Rate, 1..) => value * interval as f64,
             _ => value,
         };
         Ok(NumberDataPoint {
             attributes: index.attributes.clone(),
             start_time_unix_nano: match (kind, interval) {
-                (Type::Gauge, _) | (_, 0) => 0,
+                (MetricType::Gauge, _) | (_, 0) => 0,
                 _ => time.saturating_sub(interval.saturating_mul(SECOND)),
             },
             time_unix_nano: time,
@@ -174,7 +178,7 @@ fn add(
         })
     });
     let name = series.get("metric").text();
-    if kind == Type::Gauge {
+    if kind == MetricType::Gauge {
         return index.add(name, (GAUGE, Gauge::default()), points, items);
     }
     let sum = Sum {
@@ -187,7 +191,7 @@ fn add(
 }
 
 /// Adds a service check as a gauge: 0 is OK, 1 warning, 2 critical, 3 unknown.
-pub(super) fn add_check(check: &Tree<'_>, now: u64, items: &mut RequestBuilder) -> Result<()> {
+pub(super) fn add_check(check: &ValueTree<'_>, now: u64, items: &mut RequestBuilder) -> Result<()> {
     let mut index = SeriesIdentity::new(check.get("host_name").text(), check.get("tags"), None);
     let name = check.get("check").text();
     if !name.is_empty() {
@@ -215,7 +219,7 @@ pub(super) fn add_check(check: &Tree<'_>, now: u64, items: &mut RequestBuilder) 
 
 /// Adds the sketches of a series as exponential histograms.
 pub(super) fn add_sketches(
-    series: &Tree<'_>,
+    series: &ValueTree<'_>,
     elements: &mut ElementCounter,
     items: &mut RequestBuilder,
 ) -> Result<()> {

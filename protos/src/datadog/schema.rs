@@ -1,9 +1,9 @@
 //! Protobuf schemas of the Datadog agent, and the v0.5 string table format.
 
 use super::tree::{
-    Kind::{self, List, Map, One},
-    Scalar::{Double, Fixed, Id, Int, Message, Text, Zigzag},
-    Schema, Tree,
+    FieldKind::{self, List, Map, One},
+    ScalarType::{Double, Fixed, Id, Int, Message, Text, Zigzag},
+    Schema, ValueTree,
 };
 use crate::translate::{ElementCounter, FormatError};
 
@@ -142,7 +142,7 @@ const INDEXED_SPAN: &Schema = &[
     (16, "kind", One(Int)),
 ];
 
-const INDEXED_ATTRIBUTES: Kind = List(Message(&[
+const INDEXED_ATTRIBUTES: FieldKind = List(Message(&[
     (1, "key", One(Int)),
     (
         2,
@@ -252,22 +252,22 @@ const ORDER: [&str; 12] = [
 /// # Errors
 /// Fails if an index is out of range or the expanded strings exceed the budget.
 pub(super) fn resolve_strings<'a>(
-    body: &Tree<'a>,
+    body: &ValueTree<'a>,
     elements: &mut ElementCounter,
-) -> Result<Vec<Tree<'a>>, FormatError> {
+) -> Result<Vec<ValueTree<'a>>, FormatError> {
     let [texts, lists] = body.elements() else {
         return Err(FormatError::new(
             "expected an array of a string table and traces",
         ));
     };
-    let mut text = |index: &Tree<'a>| {
+    let mut text = |index: &ValueTree<'a>| {
         let found = usize::try_from(index.uint()).ok();
         let found = found.and_then(|index| texts.elements().get(index));
         let found = found.ok_or_else(|| FormatError::new("string table index is out of range"))?;
         elements.count_copy(found.text().len())?;
         Ok::<_, FormatError>(found.clone())
     };
-    let mut span = |span: &Tree<'a>| {
+    let mut span = |span: &ValueTree<'a>| {
         let fields = ORDER.into_iter().zip(span.elements());
         let fields = fields.map(|(name, value)| {
             let value = match name {
@@ -275,22 +275,22 @@ pub(super) fn resolve_strings<'a>(
                 "meta" => {
                     let pairs = value.members().iter();
                     let pairs = pairs.map(|(name, value)| Ok((text(name)?, text(value)?)));
-                    Tree::Map(pairs.collect::<Result<_, FormatError>>()?)
+                    ValueTree::Map(pairs.collect::<Result<_, FormatError>>()?)
                 }
                 "metrics" => {
                     let pairs = value.members().iter();
                     let pairs = pairs.map(|(name, value)| Ok((text(name)?, value.clone())));
-                    Tree::Map(pairs.collect::<Result<_, FormatError>>()?)
+                    ValueTree::Map(pairs.collect::<Result<_, FormatError>>()?)
                 }
                 _ => value.clone(),
             };
-            Ok((Tree::Text(name.into()), value))
+            Ok((ValueTree::Text(name.into()), value))
         });
-        Ok(Tree::Map(fields.collect::<Result<_, FormatError>>()?))
+        Ok(ValueTree::Map(fields.collect::<Result<_, FormatError>>()?))
     };
     let lists = lists.elements().iter().map(|list| {
         let spans = list.elements().iter().map(&mut span);
-        Ok(Tree::List(spans.collect::<Result<_, FormatError>>()?))
+        Ok(ValueTree::List(spans.collect::<Result<_, FormatError>>()?))
     });
     lists.collect()
 }

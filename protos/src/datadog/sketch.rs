@@ -9,7 +9,7 @@ use opentelemetry_proto::tonic::metrics::v1::{
     ExponentialHistogramDataPoint, exponential_histogram_data_point::Buckets,
 };
 
-use super::tree::Tree;
+use super::tree::ValueTree;
 use crate::translate::{ElementCounter, FormatError};
 
 /// Ratio of a Datadog bucket's upper bound to its lower bound.
@@ -26,7 +26,7 @@ const BUCKET_MAX: u64 = i16::MAX as u64;
 
 /// Converts a sketch. Returns `None` if it is invalid.
 pub(super) fn point(
-    sketch: &Tree<'_>,
+    sketch: &ValueTree<'_>,
     elements: &mut ElementCounter,
 ) -> Result<Option<ExponentialHistogramDataPoint>, FormatError> {
     let (mut below, mut above, mut zeros) = (BTreeMap::new(), BTreeMap::new(), 0);

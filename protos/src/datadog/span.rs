@@ -10,7 +10,7 @@ use opentelemetry_proto::tonic::{
     },
 };
 
-use super::{names::translated, tree::Tree};
+use super::{names::translated, tree::ValueTree};
 use crate::{
     Budget,
     translate::{AttributeMap, ERROR, ElementCounter, OK},
@@ -24,7 +24,7 @@ const EVENTS: &str = "events";
 const BASE_SERVICE: &str = "_dd.base_service";
 
 /// A span as received.
-pub(super) struct DatadogSpan<'t>(pub(super) &'t Tree<'t>);
+pub(super) struct DatadogSpan<'t>(pub(super) &'t ValueTree<'t>);
 
 impl DatadogSpan<'_> {
     /// Upper estimate of the memory needed to parse the links and events that tags hold as JSON.
@@ -39,7 +39,7 @@ impl DatadogSpan<'_> {
 
     fn tag(&self, name: &str) -> Option<&str> {
         match self.0.get("meta").get(name) {
-            Tree::Text(text) => Some(text),
+            ValueTree::Text(text) => Some(text),
             _ => None,
         }
     }
@@ -104,7 +104,7 @@ impl DatadogSpan<'_> {
             }
             let name = translated(name.text());
             attributes.push(match (value, value.value()) {
-                (Tree::List(_) | Tree::Map(_), Some(value)) => (name.into_owned(), value),
+                (ValueTree::List(_) | ValueTree::Map(_), Some(value)) => (name.into_owned(), value),
                 _ => text(&name, value.to_text()),
             });
         }
@@ -249,25 +249,28 @@ pub(super) fn full_trace_id(high: u64, low: u64) -> Vec<u8> {
 }
 
 /// Parses a JSON array embedded in a tag.
-fn parse_embedded_json<T>(json: &str, read: impl FnOnce(&Tree<'_>) -> Vec<T>) -> Option<Vec<T>> {
+fn parse_embedded_json<T>(
+    json: &str,
+    read: impl FnOnce(&ValueTree<'_>) -> Vec<T>,
+) -> Option<Vec<T>> {
     // The caller's budget was checked against `embedded_json_memory`.
     let mut elements = ElementCounter::new(&Budget::default());
-    let list = Tree::json(json, &mut elements).ok()?;
+    let list = ValueTree::json(json, &mut elements).ok()?;
     Some(read(&list))
 }
 
-fn links(list: &Tree<'_>) -> Vec<Link> {
+fn links(list: &ValueTree<'_>) -> Vec<Link> {
     let links = list.elements().iter().map(|link| Link {
         trace_id: match link.get("trace_id") {
             // IDs that originated in OpenTelemetry are hexadecimal.
-            Tree::Text(id) => {
+            ValueTree::Text(id) => {
                 let id = u128::from_str_radix(id, 16).unwrap_or_default();
                 id.to_be_bytes().to_vec()
             }
             id => full_trace_id(link.get("trace_id_high").uint(), id.uint()),
         },
         span_id: match link.get("span_id") {
-            Tree::Text(id) => u64::from_str_radix(id, 16).unwrap_or_default(),
+            ValueTree::Text(id) => u64::from_str_radix(id, 16).unwrap_or_default(),
             id => id.uint(),
         }
         .to_be_bytes()
@@ -280,7 +283,7 @@ fn links(list: &Tree<'_>) -> Vec<Link> {
     links.collect()
 }
 
-fn events(list: &Tree<'_>, value: fn(&Tree<'_>) -> Option<Value>) -> Vec<Event> {
+fn events(list: &ValueTree<'_>, value: fn(&ValueTree<'_>) -> Option<Value>) -> Vec<Event> {
     let events = list.elements().iter().map(|event| Event {
         time_unix_nano: event.get("time_unix_nano").uint(),
         name: event.get("name").text().to_owned(),
@@ -290,25 +293,25 @@ fn events(list: &Tree<'_>, value: fn(&Tree<'_>) -> Option<Value>) -> Vec<Event> 
     events.collect()
 }
 
-fn attributes(map: &Tree<'_>, value: fn(&Tree<'_>) -> Option<Value>) -> Vec<KeyValue> {
+fn attributes(map: &ValueTree<'_>, value: fn(&ValueTree<'_>) -> Option<Value>) -> Vec<KeyValue> {
     let pairs = map.members().iter();
     let pairs = pairs.filter_map(|(name, found)| Some((name.text().to_owned(), value(found)?)));
     AttributeMap::new(pairs.collect()).into_inner()
 }
 
-fn plain(value: &Tree<'_>) -> Option<Value> {
+fn plain(value: &ValueTree<'_>) -> Option<Value> {
     value.value()
 }
 
 /// Converts a tagged union value.
-fn typed(value: &Tree<'_>) -> Option<Value> {
+fn typed(value: &ValueTree<'_>) -> Option<Value> {
     let get = |name: &str| value.get(name).value();
     match value.get("type").uint() {
         0 => Some(Value::StringValue(
             value.get("string_value").text().to_owned(),
         )),
         1 => Some(Value::BoolValue(
-            matches!(value.get("bool_value"), Tree::Bool(true))
+            matches!(value.get("bool_value"), ValueTree::Bool(true))
                 || value.get("bool_value").uint() > 0,
         )),
         2 => get("int_value").or(Some(Value::IntValue(0))),

@@ -227,19 +227,19 @@ fn payload_metadata_becomes_resource() {
 }
 
 /// Encodes a protobuf message.
-fn message(fields: &[(u32, Part<'_>)]) -> Vec<u8> {
+fn message(fields: &[(u32, TestField<'_>)]) -> Vec<u8> {
     let mut out = Vec::new();
     for (number, part) in fields {
         match part {
-            Part::Bytes(bytes) => write::bytes(&mut out, *number, bytes),
-            Part::Int(value) => write::varint(&mut out, *number, *value),
-            Part::Double(value) => write::fixed64(&mut out, *number, value.to_bits()),
+            TestField::Bytes(bytes) => write::bytes(&mut out, *number, bytes),
+            TestField::Int(value) => write::varint(&mut out, *number, *value),
+            TestField::Double(value) => write::fixed64(&mut out, *number, value.to_bits()),
         }
     }
     out
 }
 
-enum Part<'a> {
+enum TestField<'a> {
     Bytes(&'a [u8]),
     Int(u64),
     Double(f64),
@@ -247,7 +247,7 @@ enum Part<'a> {
 
 #[test]
 fn agent_payload_is_translated() {
-    use Part::{Bytes, Double, Int};
+    use TestField::{Bytes, Double, Int};
     let meta = message(&[(1, Bytes(b"_dd.p.tid")), (2, Bytes(b"5"))]);
     let number = message(&[(1, Bytes(b"n")), (2, Double(1.5))]);
     let span = message(&[
@@ -293,7 +293,7 @@ impl StringTable {
 
     /// Encodes a string or number attribute.
     fn attribute(&mut self, name: &str, value: &Json) -> Vec<u8> {
-        use Part::{Bytes, Double, Int};
+        use TestField::{Bytes, Double, Int};
         let value = match value {
             Json::String(text) => message(&[(1, Int(self.index(text)))]),
             value => message(&[(3, Double(value.as_f64().unwrap()))]),
@@ -304,7 +304,7 @@ impl StringTable {
 
 #[test]
 fn indexed_payload_is_translated() {
-    use Part::{Bytes, Int};
+    use TestField::{Bytes, Int};
     let mut texts = StringTable(vec![String::new()]);
     let id = (5_u128 << 64 | 1).to_be_bytes();
     let attributes_of_span = [("http.method", json!("GET")), ("n", json!(1.5))];
@@ -446,7 +446,7 @@ fn series_are_grouped_by_host() {
 
 #[test]
 fn v2_series_in_json_and_protobuf() {
-    use Part::{Bytes, Double, Int};
+    use TestField::{Bytes, Double, Int};
     let body = json!({"series": [{
         "metric": "m", "type": 2, "interval": 10, "points": [{"timestamp": 100, "value": 1.5}], "tags": ["a:b"],
         "resources": [{"type": "host", "name": "h"}, {"type": "device", "name": "eth0"}], "source_type_name": "net",
@@ -475,7 +475,7 @@ fn v2_series_in_json_and_protobuf() {
 
 #[test]
 fn v3_columnar_series() {
-    use Part::Bytes;
+    use TestField::Bytes;
     let dictionary = |texts: &[&str]| {
         let texts = texts.iter().map(|text| {
             let length = u8::try_from(text.len()).unwrap();
@@ -568,7 +568,7 @@ fn zigzag(number: i64) -> u64 {
 }
 
 fn sketch(buckets: &[(i64, u64)]) -> Vec<u8> {
-    use Part::{Bytes, Double, Int};
+    use TestField::{Bytes, Double, Int};
     let places = packed(&mut buckets.iter().map(|(index, _)| zigzag(*index)));
     let counts = packed(&mut buckets.iter().map(|(_, count)| *count));
     let all = buckets.iter().map(|(_, count)| count).sum();

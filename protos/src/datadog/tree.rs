@@ -9,8 +9,8 @@ use opentelemetry_proto::tonic::common::v1::{
 
 use crate::{
     Fields, field,
-    json::{Parser, Problem},
-    msgpack::{Head, Reader},
+    json::{JsonParser, Problem},
+    msgpack::{MsgpackReader, ValueHeader},
     translate::{ElementCounter, FormatError},
     varint,
 };
@@ -22,7 +22,7 @@ const LEVELS: u32 = 50;
 
 /// A value.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) enum Tree<'a> {
+pub(super) enum ValueTree<'a> {
     #[default]
     Null,
     Bool(bool),
@@ -34,14 +34,16 @@ pub(super) enum Tree<'a> {
     Map(Vec<(Self, Self)>),
 }
 
-impl<'a> Tree<'a> {
+impl<'a> ValueTree<'a> {
     /// Returns the value of a key, or null.
     pub(super) fn get(&self, wanted: &str) -> &Self {
         let mut found = self
             .members()
             .iter()
             .filter(|(key, _)| key.text() == wanted);
-        found.next_back().map_or(&Tree::Null, |(_, value)| value)
+        found
+            .next_back()
+            .map_or(&ValueTree::Null, |(_, value)| value)
     }
 
     pub(super) fn members(&self) -> &[(Self, Self)] {
@@ -136,7 +138,7 @@ impl<'a> Tree<'a> {
 
     /// Parses JSON.
     pub(super) fn json(text: &'a str, elements: &mut ElementCounter) -> Result<Self> {
-        let mut parser = Parser::new(text.as_bytes())?;
+        let mut parser = JsonParser::new(text.as_bytes())?;
         let read = read_json(&mut parser, elements, LEVELS)?;
         parser.end()?;
         Ok(read)
@@ -144,7 +146,7 @@ impl<'a> Tree<'a> {
 
     /// Parses MessagePack.
     pub(super) fn msgpack(body: &'a [u8], elements: ElementCounter) -> Result<Self> {
-        let mut reader = Reader {
+        let mut reader = MsgpackReader {
             rest: body,
             elements,
         };
@@ -166,14 +168,16 @@ impl<'a> Tree<'a> {
             };
             elements.count()?;
             match kind {
-                Kind::One(kind) => members.push((named(name), kind.read(read.value, elements)?)),
-                Kind::List(kind) => {
+                FieldKind::One(kind) => {
+                    members.push((named(name), kind.read(read.value, elements)?))
+                }
+                FieldKind::List(kind) => {
                     let Self::List(list) = member(&mut members, name, Self::List(Vec::new()))
                     else {
                         continue;
                     };
                     match (kind, read.value) {
-                        (Scalar::Int | Scalar::Zigzag, field::Value::Bytes(packed)) => {
+                        (ScalarType::Int | ScalarType::Zigzag, field::Value::Bytes(packed)) => {
                             let mut at = 0;
                             while let Some((number, behind)) = varint::read(packed, at) {
                                 elements.count()?;
@@ -184,10 +188,10 @@ impl<'a> Tree<'a> {
                         (_, value) => list.push(kind.read(value, elements)?),
                     }
                 }
-                Kind::Map(kind) => {
+                FieldKind::Map(kind) => {
                     let entry = [
-                        (1, "key", Kind::One(Scalar::Text)),
-                        (2, "value", Kind::One(kind)),
+                        (1, "key", FieldKind::One(ScalarType::Text)),
+                        (2, "value", FieldKind::One(kind)),
                     ];
                     let Self::Map(map) = member(&mut members, name, Self::Map(Vec::new())) else {
                         continue;
@@ -204,16 +208,16 @@ impl<'a> Tree<'a> {
     }
 }
 
-fn named<'a>(name: &'static str) -> Tree<'a> {
-    Tree::Text(Cow::Borrowed(name))
+fn named<'a>(name: &'static str) -> ValueTree<'a> {
+    ValueTree::Text(Cow::Borrowed(name))
 }
 
 /// Returns the list or map that collects a repeated field.
 fn member<'m, 'a>(
-    members: &'m mut Vec<(Tree<'a>, Tree<'a>)>,
+    members: &'m mut Vec<(ValueTree<'a>, ValueTree<'a>)>,
     name: &'static str,
-    empty: Tree<'a>,
-) -> &'m mut Tree<'a> {
+    empty: ValueTree<'a>,
+) -> &'m mut ValueTree<'a> {
     let index = members.iter().position(|(key, _)| key.text() == name);
     let index = index.unwrap_or_else(|| {
         members.push((named(name), empty));
@@ -223,18 +227,18 @@ fn member<'m, 'a>(
 }
 
 /// The fields of a message: number, JSON name and type.
-pub(super) type Schema = [(u32, &'static str, Kind)];
+pub(super) type Schema = [(u32, &'static str, FieldKind)];
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Kind {
-    One(Scalar),
-    List(Scalar),
+pub(super) enum FieldKind {
+    One(ScalarType),
+    List(ScalarType),
     /// A map with string keys.
-    Map(Scalar),
+    Map(ScalarType),
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Scalar {
+pub(super) enum ScalarType {
     Text,
     /// An integer or boolean.
     Int,
@@ -246,25 +250,31 @@ pub(super) enum Scalar {
     Message(&'static Schema),
 }
 
-impl Scalar {
-    fn read<'a>(self, value: field::Value<'a>, elements: &mut ElementCounter) -> Result<Tree<'a>> {
+impl ScalarType {
+    fn read<'a>(
+        self,
+        value: field::Value<'a>,
+        elements: &mut ElementCounter,
+    ) -> Result<ValueTree<'a>> {
         use field::Value::{Bytes, Fixed64, Varint};
         Ok(match (self, value) {
-            (Self::Text, Bytes(text)) => Tree::Text(String::from_utf8_lossy(text)),
+            (Self::Text, Bytes(text)) => ValueTree::Text(String::from_utf8_lossy(text)),
             (Self::Int, Varint(number)) | (Self::Fixed, Fixed64(number)) => {
-                Tree::Int(number.into())
+                ValueTree::Int(number.into())
             }
             (Self::Zigzag, Varint(number)) => {
                 let half = (number >> 1).cast_signed();
-                Tree::Int((half ^ -((number & 1).cast_signed())).into())
+                ValueTree::Int((half ^ -((number & 1).cast_signed())).into())
             }
             (Self::Id, Bytes(id)) => {
                 let id = id.first_chunk().copied().map(i128::from_be_bytes);
-                Tree::Int(id.unwrap_or_default())
+                ValueTree::Int(id.unwrap_or_default())
             }
-            (Self::Double, Fixed64(bits)) => Tree::Double(f64::from_bits(bits)),
-            (Self::Message(schema), Bytes(message)) => Tree::protobuf(message, schema, elements)?,
-            _ => Tree::Null,
+            (Self::Double, Fixed64(bits)) => ValueTree::Double(f64::from_bits(bits)),
+            (Self::Message(schema), Bytes(message)) => {
+                ValueTree::protobuf(message, schema, elements)?
+            }
+            _ => ValueTree::Null,
         })
     }
 }
@@ -275,19 +285,19 @@ fn deeper(levels: u32) -> Result<u32> {
 }
 
 fn read_json<'a>(
-    parser: &mut Parser<'a>,
+    parser: &mut JsonParser<'a>,
     elements: &mut ElementCounter,
     levels: u32,
-) -> Result<Tree<'a>> {
+) -> Result<ValueTree<'a>> {
     elements.count()?;
     if parser.null()? {
-        return Ok(Tree::Null);
+        return Ok(ValueTree::Null);
     }
     if let Some(value) = parser.bool()? {
-        return Ok(Tree::Bool(value));
+        return Ok(ValueTree::Bool(value));
     }
     match parser.peek() {
-        Some(b'"') => Ok(Tree::Text(parser.string()?)),
+        Some(b'"') => Ok(ValueTree::Text(parser.string()?)),
         Some(b'[') => {
             let levels = deeper(levels)?;
             parser.open(b'[', "an array")?;
@@ -295,53 +305,55 @@ fn read_json<'a>(
             while parser.element(list.is_empty())? {
                 list.push(read_json(parser, elements, levels)?);
             }
-            Ok(Tree::List(list))
+            Ok(ValueTree::List(list))
         }
         Some(b'{') => {
             let levels = deeper(levels)?;
             parser.open(b'{', "an object")?;
             let mut members = Vec::new();
             while let Some(key) = parser.key(members.is_empty())? {
-                members.push((Tree::Text(key), read_json(parser, elements, levels)?));
+                members.push((ValueTree::Text(key), read_json(parser, elements, levels)?));
             }
-            Ok(Tree::Map(members))
+            Ok(ValueTree::Map(members))
         }
         _ => {
             let wrong = parser.error(Problem::Type("a number"));
             let text = parser.number()?;
-            let number = text.parse().map(Tree::Int).ok();
-            let number = number.or_else(|| text.parse().map(Tree::Double).ok());
+            let number = text.parse().map(ValueTree::Int).ok();
+            let number = number.or_else(|| text.parse().map(ValueTree::Double).ok());
             number.ok_or_else(|| wrong.into())
         }
     }
 }
 
-fn read_msgpack<'a>(reader: &mut Reader<'a>, levels: u32) -> Result<Tree<'a>> {
+fn read_msgpack<'a>(reader: &mut MsgpackReader<'a>, levels: u32) -> Result<ValueTree<'a>> {
     Ok(match reader.head()? {
-        Head::Nil => Tree::Null,
-        Head::Bool(value) => Tree::Bool(value),
-        Head::Int(number) => Tree::Int(number.into()),
-        Head::Uint(number) => Tree::Int(number.into()),
-        Head::Double(number) => Tree::Double(number),
-        Head::Bytes(length) => Tree::Text(String::from_utf8_lossy(reader.take(length)?)),
-        Head::Extension(_, length) => {
-            reader.take(length)?;
-            Tree::Null
+        ValueHeader::Nil => ValueTree::Null,
+        ValueHeader::Bool(value) => ValueTree::Bool(value),
+        ValueHeader::Int(number) => ValueTree::Int(number.into()),
+        ValueHeader::Uint(number) => ValueTree::Int(number.into()),
+        ValueHeader::Double(number) => ValueTree::Double(number),
+        ValueHeader::Bytes(length) => {
+            ValueTree::Text(String::from_utf8_lossy(reader.take(length)?))
         }
-        Head::List(length) => {
+        ValueHeader::Extension(_, length) => {
+            reader.take(length)?;
+            ValueTree::Null
+        }
+        ValueHeader::List(length) => {
             let (levels, mut list) = (deeper(levels)?, Vec::new());
             for _ in 0..length {
                 list.push(read_msgpack(reader, levels)?);
             }
-            Tree::List(list)
+            ValueTree::List(list)
         }
-        Head::Map(length) => {
+        ValueHeader::Map(length) => {
             let (levels, mut members) = (deeper(levels)?, Vec::new());
             for _ in 0..length {
                 let key = read_msgpack(reader, levels)?;
                 members.push((key, read_msgpack(reader, levels)?));
             }
-            Tree::Map(members)
+            ValueTree::Map(members)
         }
     })
 }

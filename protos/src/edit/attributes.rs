@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::splice::Splice;
+use super::splice::SpliceBuffer;
 use crate::AttributeValue;
 use crate::field::{self, Fields, Value, write_bytes};
 use crate::varint;
@@ -69,20 +69,20 @@ impl From<f64> for Encoded<'_> {
 /// An editable attribute list. With duplicate keys, the first one wins.
 #[derive(Debug, Default)]
 pub struct AttributeList<'a> {
-    entries: Vec<Entry<'a>>,
+    entries: Vec<AttributeEntry<'a>>,
 }
 
 #[derive(Debug)]
-struct Entry<'a> {
+struct AttributeEntry<'a> {
     key: &'a str,
     value: Encoded<'a>,
     /// The original field, or `None` for a new attribute.
     raw: Option<&'a [u8]>,
-    state: State,
+    state: EntryState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum EntryState {
     Kept,
     Changed,
     Removed,
@@ -98,7 +98,7 @@ impl<'a> AttributeList<'a> {
 
     /// Iterates over keys and values.
     pub fn iter(&self) -> impl Iterator<Item = (&'a str, &Encoded<'a>)> {
-        let left = |entry: &&Entry<'_>| entry.state != State::Removed;
+        let left = |entry: &&AttributeEntry<'_>| entry.state != EntryState::Removed;
         let left = self.entries.iter().filter(left);
         left.map(|entry| (entry.key, &entry.value))
     }
@@ -106,13 +106,13 @@ impl<'a> AttributeList<'a> {
     /// Inserts or replaces a value.
     pub fn set(&mut self, key: &'a str, value: Encoded<'a>) {
         let mut left = self.entries.iter_mut();
-        match left.find(|entry| entry.state != State::Removed && entry.key == key) {
+        match left.find(|entry| entry.state != EntryState::Removed && entry.key == key) {
             Some(entry) => entry.change(value),
-            None => self.entries.push(Entry {
+            None => self.entries.push(AttributeEntry {
                 key,
                 value,
                 raw: None,
-                state: State::Changed,
+                state: EntryState::Changed,
             }),
         }
     }
@@ -123,7 +123,7 @@ impl<'a> AttributeList<'a> {
         mut change: impl FnMut(&str, AttributeValue<'_>) -> Option<Encoded<'a>>,
     ) {
         for entry in &mut self.entries {
-            if entry.state != State::Removed
+            if entry.state != EntryState::Removed
                 && let Some(value) = change(entry.key, entry.value.view())
             {
                 entry.change(value);
@@ -140,8 +140,8 @@ impl<'a> AttributeList<'a> {
     /// Removes the keys for which `keep` is false.
     pub fn retain(&mut self, mut keep: impl FnMut(&str) -> bool) {
         for entry in &mut self.entries {
-            if entry.state != State::Removed && !keep(entry.key) {
-                entry.state = State::Removed;
+            if entry.state != EntryState::Removed && !keep(entry.key) {
+                entry.state = EntryState::Removed;
             }
         }
     }
@@ -165,17 +165,17 @@ impl<'a> AttributeList<'a> {
                     _ => {}
                 }
             }
-            self.entries.push(Entry {
+            self.entries.push(AttributeEntry {
                 key,
                 value: Encoded(Cow::Borrowed(value)),
                 raw: Some(field.raw),
-                state: State::Kept,
+                state: EntryState::Kept,
             });
         }
     }
 
     /// Writes the changes. New attributes follow the existing ones.
-    pub(super) fn write(&self, splice: &mut Splice<'a>, message: &'a [u8], number: u32) {
+    pub(super) fn write(&self, splice: &mut SpliceBuffer<'a>, message: &'a [u8], number: u32) {
         let old = self
             .entries
             .iter()
@@ -184,12 +184,12 @@ impl<'a> AttributeList<'a> {
         let behind = splice.range(old.unwrap_or(message)).end;
         for entry in &self.entries {
             let place = match (entry.state, entry.raw) {
-                (State::Kept, _) | (State::Removed, None) => continue,
+                (EntryState::Kept, _) | (EntryState::Removed, None) => continue,
                 (_, Some(raw)) => splice.range(raw),
                 (_, None) => behind..behind,
             };
             let out = splice.replace(place);
-            if entry.state == State::Changed {
+            if entry.state == EntryState::Changed {
                 entry.encode(out, number);
             }
         }
@@ -199,7 +199,7 @@ impl<'a> AttributeList<'a> {
     pub(super) fn encode(&self, number: u32) -> Vec<u8> {
         let mut out = Vec::new();
         for entry in &self.entries {
-            if entry.state != State::Removed {
+            if entry.state != EntryState::Removed {
                 entry.encode(&mut out, number);
             }
         }
@@ -207,10 +207,10 @@ impl<'a> AttributeList<'a> {
     }
 }
 
-impl<'a> Entry<'a> {
+impl<'a> AttributeEntry<'a> {
     fn change(&mut self, value: Encoded<'a>) {
         self.value = value;
-        self.state = State::Changed;
+        self.state = EntryState::Changed;
     }
 
     fn encode(&self, out: &mut Vec<u8>, number: u32) {

@@ -7,14 +7,14 @@ use crate::field::{Field, Fields, write_bytes};
 use crate::varint;
 
 /// An input body and the output built from it so far.
-pub(super) struct Splice<'a> {
+pub(super) struct SpliceBuffer<'a> {
     body: &'a [u8],
     out: Vec<u8>,
     /// Input offset up to which bytes were copied or skipped.
     taken: usize,
 }
 
-impl<'a> Splice<'a> {
+impl<'a> SpliceBuffer<'a> {
     pub(super) fn new(body: &'a [u8]) -> Self {
         Self {
             body,

@@ -13,7 +13,7 @@ use crate::{AttributeValue, Budget, LogRecord, Span, arbitrary, check};
 
 /// An edit that can be applied to both forms.
 #[derive(Clone, Debug)]
-struct Plan {
+struct EditPlan {
     /// Keys of this length are removed.
     removed: usize,
     /// Strings longer than this are replaced by their length.
@@ -24,9 +24,9 @@ struct Plan {
     dropped: u64,
 }
 
-fn plan() -> impl Strategy<Value = Plan> {
+fn plan() -> impl Strategy<Value = EditPlan> {
     let set = prop::collection::vec(("[a-z.]{0,3}|[a-z]{130}", any::<i64>()), 0..3);
-    (0..12usize, 0..20usize, set, 0..3u64).prop_map(|(removed, longest, set, dropped)| Plan {
+    (0..12usize, 0..20usize, set, 0..3u64).prop_map(|(removed, longest, set, dropped)| EditPlan {
         removed,
         longest,
         set,
@@ -34,7 +34,7 @@ fn plan() -> impl Strategy<Value = Plan> {
     })
 }
 
-impl Plan {
+impl EditPlan {
     fn drops(&self, time: u64) -> bool {
         self.dropped > 0 && time.is_multiple_of(self.dropped)
     }

@@ -2,7 +2,7 @@
 
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Attribute;
 
-use super::{JaegerSpan, Process, Reference, SAMPLED};
+use super::{JaegerProcess, JaegerSpan, SAMPLED, SpanReference};
 use crate::{
     Budget, Fields, Value,
     translate::{AttributeMap, ElementCounter, FormatError, RequestBuilder},
@@ -13,7 +13,7 @@ use crate::{
 /// # Errors
 /// Fails if it is malformed or exceeds `budget`.
 pub fn from_proto(request: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
-    let mut reader = Reader(ElementCounter::new(budget));
+    let mut reader = ProtoReader(ElementCounter::new(budget));
     let mut spans = RequestBuilder::new(budget);
     each(request, |number, value| match (number, value) {
         (1, Value::Bytes(batch)) => reader.batch(batch, &mut spans),
@@ -22,7 +22,7 @@ pub fn from_proto(request: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatErro
     Ok(spans.finish())
 }
 
-struct Reader(ElementCounter);
+struct ProtoReader(ElementCounter);
 
 fn each<'a>(
     message: &'a [u8],
@@ -52,10 +52,10 @@ fn nanoseconds(message: &[u8]) -> Result<u64, FormatError> {
     Ok(u64::try_from(sum.max(0)).unwrap_or(u64::MAX))
 }
 
-impl Reader {
+impl ProtoReader {
     fn batch(&mut self, batch: &[u8], spans: &mut RequestBuilder) -> Result<(), FormatError> {
         // The process is encoded after the spans, so it takes a separate pass.
-        let mut process = Process::default();
+        let mut process = JaegerProcess::default();
         each(batch, |number, value| match (number, value) {
             (2, Value::Bytes(message)) => {
                 process = self.process(message)?;
@@ -79,7 +79,7 @@ impl Reader {
         })
     }
 
-    fn process(&mut self, message: &[u8]) -> Result<Process, FormatError> {
+    fn process(&mut self, message: &[u8]) -> Result<JaegerProcess, FormatError> {
         let (mut service, mut tags) = (String::new(), Vec::new());
         each(message, |number, value| {
             match (number, value) {
@@ -90,10 +90,10 @@ impl Reader {
             Ok(())
         })?;
         let tags = AttributeMap::new(tags);
-        Ok(Process { service, tags })
+        Ok(JaegerProcess { service, tags })
     }
 
-    fn span(&mut self, message: &[u8]) -> Result<(JaegerSpan, Option<Process>), FormatError> {
+    fn span(&mut self, message: &[u8]) -> Result<(JaegerSpan, Option<JaegerProcess>), FormatError> {
         self.0.count()?;
         let (mut span, mut tags, mut process) = (JaegerSpan::default(), Vec::new(), None);
         let mut duration = 0;
@@ -125,11 +125,11 @@ impl Reader {
         Ok((span, process))
     }
 
-    fn reference(&mut self, message: &[u8]) -> Result<Reference, FormatError> {
+    fn reference(&mut self, message: &[u8]) -> Result<SpanReference, FormatError> {
         self.0.count()?;
-        let mut reference = Reference {
+        let mut reference = SpanReference {
             is_parent: true,
-            ..Reference::default()
+            ..SpanReference::default()
         };
         each(message, |number, value| {
             match (number, value) {

@@ -186,9 +186,9 @@ fn status_is_derived_from_tags() {
 }
 
 /// A Thrift encoder.
-struct Writer(Protocol);
+struct ThriftWriter(Protocol);
 
-impl Writer {
+impl ThriftWriter {
     /// Encodes struct field `number`, which follows field `before`.
     fn field(&self, before: u8, number: u8, kind: (u8, u8), value: Vec<u8>) -> Vec<u8> {
         match self.0 {
@@ -294,15 +294,15 @@ fn both_thrift_protocols_are_read() {
         "flags": 1,
     }]);
     let bodies = [
-        from_thrift(&Writer(Protocol::Binary).batch(), &budget),
+        from_thrift(&ThriftWriter(Protocol::Binary).batch(), &budget),
         from_agent(
             Protocol::Binary,
-            &Writer(Protocol::Binary).call("emitBatch"),
+            &ThriftWriter(Protocol::Binary).call("emitBatch"),
             &budget,
         ),
         from_agent(
             Protocol::Compact,
-            &Writer(Protocol::Compact).call("emitBatch"),
+            &ThriftWriter(Protocol::Compact).call("emitBatch"),
             &budget,
         ),
     ];
@@ -315,7 +315,7 @@ fn both_thrift_protocols_are_read() {
         );
         assert_eq!(resource["scopeSpans"][0]["spans"], expected);
     }
-    let zipkin = Writer(Protocol::Compact).call("emitZipkinBatch");
+    let zipkin = ThriftWriter(Protocol::Compact).call("emitZipkinBatch");
     let error = from_agent(Protocol::Compact, &zipkin, &budget).unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -330,7 +330,7 @@ proptest! {
     fn arbitrary_bytes_yield_valid_request_or_error(cut in 0_usize..150, bytes in prop::collection::vec(any::<u8>(), 0..40)) {
         let budget = Budget::default();
         for protocol in [Protocol::Binary, Protocol::Compact] {
-            let mut call = Writer(protocol).call("emitBatch");
+            let mut call = ThriftWriter(protocol).call("emitBatch");
             call.truncate(cut);
             call.extend(&bytes);
             let results = [

@@ -2,10 +2,10 @@
 
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 
-use super::{JaegerSpan, Process, Reference, SAMPLED};
+use super::{JaegerProcess, JaegerSpan, SAMPLED, SpanReference};
 use crate::{
     Budget, lenient,
-    thrift::{Kind, Protocol, Reader},
+    thrift::{Protocol, ThriftReader, ThriftType},
     translate::{AttributeMap, ElementCounter, FormatError, RequestBuilder},
 };
 
@@ -14,7 +14,7 @@ use crate::{
 /// # Errors
 /// Fails if it is malformed or exceeds `budget`.
 pub fn from_thrift(batch: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
-    let reader = &mut Reader::new(Protocol::Binary, batch);
+    let reader = &mut ThriftReader::new(Protocol::Binary, batch);
     let mut spans = RequestBuilder::new(budget);
     read_batch(reader, &mut ElementCounter::new(budget), &mut spans)?;
     Ok(spans.finish())
@@ -29,7 +29,7 @@ pub fn from_agent(
     datagram: &[u8],
     budget: &Budget,
 ) -> Result<Vec<u8>, FormatError> {
-    let reader = &mut Reader::new(protocol, datagram);
+    let reader = &mut ThriftReader::new(protocol, datagram);
     let method = reader.call()?;
     if method != b"emitBatch" {
         let method = String::from_utf8_lossy(method);
@@ -41,7 +41,7 @@ pub fn from_agent(
     }
     let (mut elements, mut spans) = (ElementCounter::new(budget), RequestBuilder::new(budget));
     reader.fields(|reader, number, kind| {
-        let is_batch = number == 1 && kind == Kind::Struct;
+        let is_batch = number == 1 && kind == ThriftType::Struct;
         if is_batch {
             read_batch(reader, &mut elements, &mut spans)?;
         }
@@ -51,15 +51,15 @@ pub fn from_agent(
 }
 
 fn read_batch(
-    reader: &mut Reader<'_>,
+    reader: &mut ThriftReader<'_>,
     elements: &mut ElementCounter,
     spans: &mut RequestBuilder,
 ) -> Result<(), FormatError> {
-    let (mut process, mut read) = (Process::default(), Vec::new());
+    let (mut process, mut read) = (JaegerProcess::default(), Vec::new());
     reader.fields(|reader, number, kind| {
         match (number, kind) {
-            (1, Kind::Struct) => process = read_process(reader, elements)?,
-            (2, Kind::List) => reader.structs(|reader| {
+            (1, ThriftType::Struct) => process = read_process(reader, elements)?,
+            (2, ThriftType::List) => reader.structs(|reader| {
                 read.push(span(reader, elements)?);
                 elements.count_copy(size_of::<JaegerSpan>())?;
                 Ok(())
@@ -76,14 +76,14 @@ fn read_batch(
 }
 
 fn read_process(
-    reader: &mut Reader<'_>,
+    reader: &mut ThriftReader<'_>,
     elements: &mut ElementCounter,
-) -> Result<Process, FormatError> {
-    let mut process = Process::default();
+) -> Result<JaegerProcess, FormatError> {
+    let mut process = JaegerProcess::default();
     reader.fields(|reader, number, kind| {
         match (number, kind) {
-            (1, Kind::Bytes) => process.service = reader.text()?,
-            (2, Kind::List) => process.tags = tags(reader, elements)?,
+            (1, ThriftType::Bytes) => process.service = reader.text()?,
+            (2, ThriftType::List) => process.tags = tags(reader, elements)?,
             _ => return Ok(false),
         }
         Ok(true)
@@ -91,32 +91,35 @@ fn read_process(
     Ok(process)
 }
 
-fn span(reader: &mut Reader<'_>, elements: &mut ElementCounter) -> Result<JaegerSpan, FormatError> {
+fn span(
+    reader: &mut ThriftReader<'_>,
+    elements: &mut ElementCounter,
+) -> Result<JaegerSpan, FormatError> {
     elements.count()?;
     let mut span = JaegerSpan::default();
     let (mut trace_id, mut start, mut duration) = ([0; 2], 0, 0);
     reader.fields(|reader, number, kind| {
         match (number, kind) {
-            (1, Kind::I64) => trace_id[1] = reader.integer(kind)?,
-            (2, Kind::I64) => trace_id[0] = reader.integer(kind)?,
-            (3, Kind::I64) => span.span_id = id(reader.integer(kind)?),
-            (4, Kind::I64) => {
+            (1, ThriftType::I64) => trace_id[1] = reader.integer(kind)?,
+            (2, ThriftType::I64) => trace_id[0] = reader.integer(kind)?,
+            (3, ThriftType::I64) => span.span_id = id(reader.integer(kind)?),
+            (4, ThriftType::I64) => {
                 let parent = reader.integer(kind)?;
                 span.parent_id = (parent != 0).then(|| id(parent));
             }
-            (5, Kind::Bytes) => span.name = reader.text()?,
-            (6, Kind::List) => reader.structs(|reader| {
+            (5, ThriftType::Bytes) => span.name = reader.text()?,
+            (6, ThriftType::List) => reader.structs(|reader| {
                 span.references.push(reference(reader, elements)?);
                 Ok(())
             })?,
-            (7, Kind::I32) => {
+            (7, ThriftType::I32) => {
                 let flags: i64 = reader.integer(kind)?;
                 span.is_sampled = flags.cast_unsigned() & SAMPLED != 0;
             }
-            (8, Kind::I64) => start = reader.integer(kind)?,
-            (9, Kind::I64) => duration = reader.integer(kind)?,
-            (10, Kind::List) => span.tags = tags(reader, elements)?,
-            (11, Kind::List) => reader.structs(|reader| {
+            (8, ThriftType::I64) => start = reader.integer(kind)?,
+            (9, ThriftType::I64) => duration = reader.integer(kind)?,
+            (10, ThriftType::List) => span.tags = tags(reader, elements)?,
+            (11, ThriftType::List) => reader.structs(|reader| {
                 span.logs.push(log(reader, elements)?);
                 Ok(())
             })?,
@@ -131,22 +134,22 @@ fn span(reader: &mut Reader<'_>, elements: &mut ElementCounter) -> Result<Jaeger
 }
 
 fn reference(
-    reader: &mut Reader<'_>,
+    reader: &mut ThriftReader<'_>,
     elements: &mut ElementCounter,
-) -> Result<Reference, FormatError> {
+) -> Result<SpanReference, FormatError> {
     elements.count()?;
     let (mut kind_of, mut trace_id, mut span_id) = (0, [0; 2], 0);
     reader.fields(|reader, number, kind| {
         match (number, kind) {
-            (1, Kind::I32) => kind_of = reader.integer(kind)?,
-            (2, Kind::I64) => trace_id[1] = reader.integer(kind)?,
-            (3, Kind::I64) => trace_id[0] = reader.integer(kind)?,
-            (4, Kind::I64) => span_id = reader.integer(kind)?,
+            (1, ThriftType::I32) => kind_of = reader.integer(kind)?,
+            (2, ThriftType::I64) => trace_id[1] = reader.integer(kind)?,
+            (3, ThriftType::I64) => trace_id[0] = reader.integer(kind)?,
+            (4, ThriftType::I64) => span_id = reader.integer(kind)?,
             _ => return Ok(false),
         }
         Ok(true)
     })?;
-    Ok(Reference {
+    Ok(SpanReference {
         trace_id: trace_id.map(id).concat(),
         span_id: id(span_id),
         is_parent: kind_of == 0,
@@ -154,15 +157,15 @@ fn reference(
 }
 
 fn log(
-    reader: &mut Reader<'_>,
+    reader: &mut ThriftReader<'_>,
     elements: &mut ElementCounter,
 ) -> Result<(u64, AttributeMap), FormatError> {
     elements.count()?;
     let (mut time, mut fields) = (0, AttributeMap::default());
     reader.fields(|reader, number, kind| {
         match (number, kind) {
-            (1, Kind::I64) => time = reader.integer(kind)?,
-            (2, Kind::List) => fields = tags(reader, elements)?,
+            (1, ThriftType::I64) => time = reader.integer(kind)?,
+            (2, ThriftType::List) => fields = tags(reader, elements)?,
             _ => return Ok(false),
         }
         Ok(true)
@@ -171,7 +174,7 @@ fn log(
 }
 
 fn tags(
-    reader: &mut Reader<'_>,
+    reader: &mut ThriftReader<'_>,
     elements: &mut ElementCounter,
 ) -> Result<AttributeMap, FormatError> {
     let mut tags = Vec::new();
@@ -183,7 +186,7 @@ fn tags(
     Ok(AttributeMap::new(tags))
 }
 
-fn tag(reader: &mut Reader<'_>) -> Result<(String, Value), FormatError> {
+fn tag(reader: &mut ThriftReader<'_>) -> Result<(String, Value), FormatError> {
     let (mut key, mut type_of) = (String::new(), 0);
     // Absent values default to zero.
     let mut values = [
@@ -195,13 +198,13 @@ fn tag(reader: &mut Reader<'_>) -> Result<(String, Value), FormatError> {
     ];
     reader.fields(|reader, number, kind| {
         match (number, kind) {
-            (1, Kind::Bytes) => key = reader.text()?,
-            (2, Kind::I32) => type_of = reader.integer(kind)?,
-            (3, Kind::Bytes) => values[0] = Value::StringValue(reader.text()?),
-            (4, Kind::Double) => values[1] = Value::DoubleValue(reader.double()?),
-            (5, Kind::Bool) => values[2] = Value::BoolValue(reader.bool()?),
-            (6, Kind::I64) => values[3] = Value::IntValue(reader.integer(kind)?),
-            (7, Kind::Bytes) => values[4] = Value::BytesValue(reader.bytes()?.to_vec()),
+            (1, ThriftType::Bytes) => key = reader.text()?,
+            (2, ThriftType::I32) => type_of = reader.integer(kind)?,
+            (3, ThriftType::Bytes) => values[0] = Value::StringValue(reader.text()?),
+            (4, ThriftType::Double) => values[1] = Value::DoubleValue(reader.double()?),
+            (5, ThriftType::Bool) => values[2] = Value::BoolValue(reader.bool()?),
+            (6, ThriftType::I64) => values[3] = Value::IntValue(reader.integer(kind)?),
+            (7, ThriftType::Bytes) => values[4] = Value::BytesValue(reader.bytes()?.to_vec()),
             _ => return Ok(false),
         }
         Ok(true)

@@ -11,12 +11,12 @@ use super::error::{JsonError, Problem};
 const SKIP_LEVELS: u32 = 100;
 
 #[derive(Clone)]
-pub(crate) struct Parser<'a> {
+pub(crate) struct JsonParser<'a> {
     text: &'a str,
     at: usize,
 }
 
-impl<'a> Parser<'a> {
+impl<'a> JsonParser<'a> {
     pub(crate) fn new(json: &'a [u8]) -> Result<Self, JsonError> {
         let text = str::from_utf8(json)
             .map_err(|error| JsonError::new(error.valid_up_to(), Problem::Utf8))?;
@@ -286,7 +286,7 @@ mod tests {
     use super::*;
 
     fn string(json: &str) -> Result<String, JsonError> {
-        let mut parser = Parser::new(json.as_bytes())?;
+        let mut parser = JsonParser::new(json.as_bytes())?;
         let string = parser.string()?.into_owned();
         parser.end().map(|()| string)
     }
@@ -326,7 +326,7 @@ mod tests {
         ] {
             assert!(string(json).is_err(), "{json}");
         }
-        assert!(Parser::new(b"\"\xff\"").is_err());
+        assert!(JsonParser::new(b"\"\xff\"").is_err());
     }
 
     #[test]
@@ -356,7 +356,7 @@ mod tests {
             "-1e3",
             r#" "x" "#,
         ] {
-            let mut parser = Parser::new(json.as_bytes()).unwrap();
+            let mut parser = JsonParser::new(json.as_bytes()).unwrap();
             parser.skip().unwrap();
             parser.end().unwrap();
         }
@@ -372,11 +372,14 @@ mod tests {
             "[",
             "{",
         ] {
-            let mut parser = Parser::new(json.as_bytes()).unwrap();
+            let mut parser = JsonParser::new(json.as_bytes()).unwrap();
             assert!(parser.skip().is_err(), "{json}");
         }
         let deep = "[".repeat(100_000);
-        let error = Parser::new(deep.as_bytes()).unwrap().skip().unwrap_err();
+        let error = JsonParser::new(deep.as_bytes())
+            .unwrap()
+            .skip()
+            .unwrap_err();
         assert_eq!(error.problem(), Problem::Depth(SKIP_LEVELS));
     }
 }

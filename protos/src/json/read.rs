@@ -8,16 +8,20 @@
 //! otherwise the last value wins.
 
 use super::error::{JsonError, Problem};
-use super::parser::Parser;
+use super::parser::JsonParser;
 use super::scalar;
 use crate::Budget;
-use crate::schema::{Field, Kind, Label, Name};
+use crate::schema::{FieldDescriptor, FieldKind, FieldLabel, MessageName};
 use crate::varint;
 
 /// Converts a JSON message of type `root`.
-pub(super) fn message(root: Name, json: &[u8], budget: &Budget) -> Result<Vec<u8>, JsonError> {
-    let mut reader = Reader {
-        parser: Parser::new(json)?,
+pub(super) fn message(
+    root: MessageName,
+    json: &[u8],
+    budget: &Budget,
+) -> Result<Vec<u8>, JsonError> {
+    let mut reader = OtlpJsonReader {
+        parser: JsonParser::new(json)?,
         out: Vec::with_capacity(json.len() / 2),
         marks: Vec::new(),
         levels: budget.levels(),
@@ -43,8 +47,8 @@ const RENAMED: [(&str, &str); 4] = [
     ("instrumentationLibrary", "scope"),
 ];
 
-struct Reader<'a> {
-    parser: Parser<'a>,
+struct OtlpJsonReader<'a> {
+    parser: JsonParser<'a>,
     out: Vec<u8>,
     /// Number and start offset of each field in the open objects.
     marks: Vec<(u32, usize)>,
@@ -55,12 +59,12 @@ struct Reader<'a> {
 }
 
 /// Looks up a field by its pre-0.15 name.
-fn by_old_name(name: Name, key: &str) -> Option<&'static Field> {
+fn by_old_name(name: MessageName, key: &str) -> Option<&'static FieldDescriptor> {
     let (_, new) = RENAMED.iter().find(|(old, _)| *old == key)?;
     name.field_by_key(new)
 }
 
-impl Reader<'_> {
+impl OtlpJsonReader<'_> {
     fn check_size(&self) -> Result<(), JsonError> {
         if self.out.len() as u64 > self.bytes_max {
             return Err(self.parser.error(Problem::Memory(self.bytes_max)));
@@ -69,7 +73,7 @@ impl Reader<'_> {
     }
 
     /// Appends the content of a message at depth `level`. `null` appends nothing.
-    fn object(&mut self, name: Name, level: usize) -> Result<(), JsonError> {
+    fn object(&mut self, name: MessageName, level: usize) -> Result<(), JsonError> {
         if self.parser.null()? {
             return Ok(());
         }
@@ -117,15 +121,23 @@ impl Reader<'_> {
 
     /// Records that `field` is present and marks any earlier value it replaces. Bit 0 of `seen`
     /// represents the oneof group.
-    fn replace(&mut self, name: Name, field: &Field, first_mark: usize, seen: &mut u32) {
-        let is_group = field.label == Label::Oneof;
-        if !is_group && (field.label == Label::Repeated || matches!(field.kind, Kind::Message(_))) {
+    fn replace(
+        &mut self,
+        name: MessageName,
+        field: &FieldDescriptor,
+        first_mark: usize,
+        seen: &mut u32,
+    ) {
+        let is_group = field.label == FieldLabel::Oneof;
+        if !is_group
+            && (field.label == FieldLabel::Repeated || matches!(field.kind, FieldKind::Message(_)))
+        {
             return;
         }
         let bit = if is_group { 1 } else { 1 << field.number };
         if *seen & bit != 0 {
             let is_replaced = |number| match name.field(number) {
-                Some(earlier) if is_group => earlier.label == Label::Oneof,
+                Some(earlier) if is_group => earlier.label == FieldLabel::Oneof,
                 _ => number == field.number,
             };
             for (number, _) in &mut self.marks[first_mark..] {
@@ -156,8 +168,8 @@ impl Reader<'_> {
     }
 
     /// Appends a field from the next JSON value.
-    fn field(&mut self, field: &Field, level: usize) -> Result<(), JsonError> {
-        if field.label != Label::Repeated {
+    fn field(&mut self, field: &FieldDescriptor, level: usize) -> Result<(), JsonError> {
+        if field.label != FieldLabel::Repeated {
             return self.value(field, level);
         }
         self.parser.open(b'[', "an array")?;
@@ -173,7 +185,7 @@ impl Reader<'_> {
     }
 
     /// Appends an array of numbers as a packed field.
-    fn packed(&mut self, field: &Field) -> Result<(), JsonError> {
+    fn packed(&mut self, field: &FieldDescriptor) -> Result<(), JsonError> {
         if !self.parser.element(true)? {
             return Ok(());
         }
@@ -190,35 +202,35 @@ impl Reader<'_> {
     }
 
     /// Appends a tag and value, unless the value is an implicit default.
-    fn value(&mut self, field: &Field, level: usize) -> Result<(), JsonError> {
+    fn value(&mut self, field: &FieldDescriptor, level: usize) -> Result<(), JsonError> {
         let before = self.out.len();
         self.key(field.number, field.kind.wire_type());
         let is_default = match field.kind {
-            Kind::Message(name) => {
+            FieldKind::Message(name) => {
                 self.enter(level)?;
                 let start = self.begin();
                 self.object(name, level + 1)?;
                 self.finish(start);
                 false
             }
-            Kind::Text => {
+            FieldKind::Text => {
                 let text = scalar::text(&mut self.parser)?;
                 self.bytes(text.as_bytes())
             }
-            Kind::Bytes => {
+            FieldKind::Bytes => {
                 let bytes = scalar::bytes(&mut self.parser)?;
                 self.bytes(&bytes)
             }
-            Kind::Id(_) => {
+            FieldKind::Id(_) => {
                 let bytes = scalar::id(&mut self.parser)?;
                 self.bytes(&bytes)
             }
             kind => self.scalar(kind)?,
         };
-        if field.label == Label::Repeated && !matches!(field.kind, Kind::Message(_)) {
+        if field.label == FieldLabel::Repeated && !matches!(field.kind, FieldKind::Message(_)) {
             self.element()?;
         }
-        if is_default && field.label == Label::Single {
+        if is_default && field.label == FieldLabel::Single {
             self.out.truncate(before);
         }
         Ok(())
@@ -270,40 +282,40 @@ impl Reader<'_> {
     }
 
     /// Appends a number or boolean. Returns whether it is the default.
-    fn scalar(&mut self, kind: Kind) -> Result<bool, JsonError> {
+    fn scalar(&mut self, kind: FieldKind) -> Result<bool, JsonError> {
         let parser = &mut self.parser;
         let varint = match kind {
-            Kind::Bool => {
+            FieldKind::Bool => {
                 let value = parser.bool()?;
                 u64::from(value.ok_or_else(|| parser.error(Problem::Type("true or false")))?)
             }
-            Kind::Int32 => int32(parser)? as u64,
-            Kind::Enum(names) => i64::from(scalar::enumeration(parser, names)?) as u64,
-            Kind::Sint32 | Kind::Sint64 => {
+            FieldKind::Int32 => int32(parser)? as u64,
+            FieldKind::Enum(names) => i64::from(scalar::enumeration(parser, names)?) as u64,
+            FieldKind::Sint32 | FieldKind::Sint64 => {
                 let value = match kind {
-                    Kind::Sint32 => int32(parser)?,
+                    FieldKind::Sint32 => int32(parser)?,
                     _ => int64(parser)?,
                 };
                 ((value << 1) ^ (value >> 63)) as u64
             }
-            Kind::Int64 => int64(parser)? as u64,
-            Kind::Uint32 => u64::from(uint32(parser)?),
-            Kind::Uint64 => uint64(parser)?,
-            Kind::Fixed32 => {
+            FieldKind::Int64 => int64(parser)? as u64,
+            FieldKind::Uint32 => u64::from(uint32(parser)?),
+            FieldKind::Uint64 => uint64(parser)?,
+            FieldKind::Fixed32 => {
                 let value = uint32(parser)?;
                 self.out.extend_from_slice(&value.to_le_bytes());
                 return Ok(value == 0);
             }
-            Kind::Fixed64 | Kind::Sfixed64 | Kind::Double => {
+            FieldKind::Fixed64 | FieldKind::Sfixed64 | FieldKind::Double => {
                 let bits = match kind {
-                    Kind::Fixed64 => uint64(parser)?,
-                    Kind::Sfixed64 => int64(parser)? as u64,
+                    FieldKind::Fixed64 => uint64(parser)?,
+                    FieldKind::Sfixed64 => int64(parser)? as u64,
                     _ => scalar::double(parser)?.to_bits(),
                 };
                 self.out.extend_from_slice(&bits.to_le_bytes());
                 return Ok(bits == 0);
             }
-            Kind::Text | Kind::Bytes | Kind::Id(_) | Kind::Message(_) => {
+            FieldKind::Text | FieldKind::Bytes | FieldKind::Id(_) | FieldKind::Message(_) => {
                 return Err(parser.error(Problem::Type("a number")));
             }
         };
@@ -312,22 +324,22 @@ impl Reader<'_> {
     }
 }
 
-fn int32(parser: &mut Parser<'_>) -> Result<i64, JsonError> {
+fn int32(parser: &mut JsonParser<'_>) -> Result<i64, JsonError> {
     let value = scalar::integer(parser, i32::MIN.into(), i32::MAX.into(), "a 32-bit integer")?;
     Ok(value as i64)
 }
 
-fn int64(parser: &mut Parser<'_>) -> Result<i64, JsonError> {
+fn int64(parser: &mut JsonParser<'_>) -> Result<i64, JsonError> {
     let value = scalar::integer(parser, i64::MIN.into(), i64::MAX.into(), "a 64-bit integer")?;
     Ok(value as i64)
 }
 
-fn uint32(parser: &mut Parser<'_>) -> Result<u32, JsonError> {
+fn uint32(parser: &mut JsonParser<'_>) -> Result<u32, JsonError> {
     let value = scalar::integer(parser, 0, u32::MAX.into(), "an unsigned 32-bit integer")?;
     Ok(value as u32)
 }
 
-fn uint64(parser: &mut Parser<'_>) -> Result<u64, JsonError> {
+fn uint64(parser: &mut JsonParser<'_>) -> Result<u64, JsonError> {
     let value = scalar::integer(parser, 0, u64::MAX.into(), "an unsigned 64-bit integer")?;
     Ok(value as u64)
 }

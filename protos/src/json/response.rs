@@ -7,18 +7,18 @@ use base64::Engine;
 use bytes::Bytes;
 
 use super::error::JsonError;
-use super::parser::Parser;
+use super::parser::JsonParser;
 use super::scalar::{self, BASE64};
 use super::{read, write};
 use crate::response::PartialSuccess;
-use crate::schema::Name;
+use crate::schema::MessageName;
 use crate::status::{Detail, Status};
 use crate::{Budget, Signal};
 
 impl PartialSuccess {
     /// Encodes the response to a `signal` request as JSON. Full success is `{}`.
     pub fn encode_json(&self, signal: Signal) -> String {
-        write::message(Name::response(signal), &self.encode())
+        write::message(MessageName::response(signal), &self.encode())
     }
 
     /// Decodes a JSON response to a `signal` request.
@@ -26,7 +26,7 @@ impl PartialSuccess {
     /// # Errors
     /// Fails if the response is malformed.
     pub fn decode_json(signal: Signal, json: &[u8]) -> Result<Self, JsonError> {
-        let encoded = read::message(Name::response(signal), json, &Budget::default())?;
+        let encoded = read::message(MessageName::response(signal), json, &Budget::default())?;
         // The reader's output is always well formed.
         Ok(Self::decode(&encoded).unwrap_or_default())
     }
@@ -52,7 +52,7 @@ impl Status {
     /// # Errors
     /// Fails if the status is malformed.
     pub fn decode_json(json: &[u8]) -> Result<Self, JsonError> {
-        let mut parser = Parser::new(json)?;
+        let mut parser = JsonParser::new(json)?;
         let mut status = Self::default();
         members(&mut parser, |parser, key| {
             match key {
@@ -104,7 +104,7 @@ impl Detail {
         }
     }
 
-    fn read_json(parser: &mut Parser<'_>) -> Result<Self, JsonError> {
+    fn read_json(parser: &mut JsonParser<'_>) -> Result<Self, JsonError> {
         let mut detail = Self {
             type_url: String::new(),
             value: Bytes::new(),
@@ -151,8 +151,8 @@ fn duration(text: &str) -> Option<Duration> {
 
 /// Reads an object, calling `take` for each non-null member.
 fn members(
-    parser: &mut Parser<'_>,
-    mut take: impl FnMut(&mut Parser<'_>, &str) -> Result<(), JsonError>,
+    parser: &mut JsonParser<'_>,
+    mut take: impl FnMut(&mut JsonParser<'_>, &str) -> Result<(), JsonError>,
 ) -> Result<(), JsonError> {
     parser.open(b'{', "an object")?;
     let mut first = true;

@@ -5,7 +5,7 @@ use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
 use super::error::{JsonError, Problem};
-use super::parser::{Parser, number_len};
+use super::parser::{JsonParser, number_len};
 
 /// Padding is optional in protobuf JSON.
 const CONFIG: GeneralPurposeConfig =
@@ -19,7 +19,7 @@ const BASE64_URL: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, CONFIG);
 /// Reads an integer between `low` and `high` from a number or string. A fraction or exponent is
 /// allowed if the value is integral.
 pub(super) fn integer(
-    parser: &mut Parser<'_>,
+    parser: &mut JsonParser<'_>,
     low: i128,
     high: i128,
     name: &'static str,
@@ -62,7 +62,7 @@ fn integral(text: &str) -> Option<i128> {
 
 /// Reads an enum by number or name. OTLP/JSON allows only numbers, but protobuf libraries write
 /// names and the Collector accepts them.
-pub(super) fn enumeration(parser: &mut Parser<'_>, names: &[&str]) -> Result<i32, JsonError> {
+pub(super) fn enumeration(parser: &mut JsonParser<'_>, names: &[&str]) -> Result<i32, JsonError> {
     if parser.peek() == Some(b'"') {
         let error = parser.error(Problem::EnumName);
         let name = parser.string()?;
@@ -76,7 +76,7 @@ pub(super) fn enumeration(parser: &mut Parser<'_>, names: &[&str]) -> Result<i32
 }
 
 /// Reads a float, including `NaN`, `Infinity` and the other spellings that Go's `strconv` accepts.
-pub(super) fn double(parser: &mut Parser<'_>) -> Result<f64, JsonError> {
+pub(super) fn double(parser: &mut JsonParser<'_>) -> Result<f64, JsonError> {
     const NAME: &str = "a number";
     let start = parser.peek().map_or(0, |_| parser.offset());
     let text = match parser.peek() {
@@ -108,7 +108,7 @@ pub(super) fn double(parser: &mut Parser<'_>) -> Result<f64, JsonError> {
 }
 
 /// Reads a hexadecimal ID.
-pub(super) fn id(parser: &mut Parser<'_>) -> Result<Vec<u8>, JsonError> {
+pub(super) fn id(parser: &mut JsonParser<'_>) -> Result<Vec<u8>, JsonError> {
     let start = parser.offset();
     let text = text(parser)?;
     let error = || JsonError::new(start, Problem::Hex);
@@ -124,7 +124,7 @@ pub(super) fn id(parser: &mut Parser<'_>) -> Result<Vec<u8>, JsonError> {
 }
 
 /// Reads base64 in either alphabet.
-pub(super) fn bytes(parser: &mut Parser<'_>) -> Result<Vec<u8>, JsonError> {
+pub(super) fn bytes(parser: &mut JsonParser<'_>) -> Result<Vec<u8>, JsonError> {
     let start = parser.offset();
     let text = text(parser)?;
     let engine = if text.contains(['-', '_']) {
@@ -138,7 +138,9 @@ pub(super) fn bytes(parser: &mut Parser<'_>) -> Result<Vec<u8>, JsonError> {
 }
 
 /// Reads a string. `null` in an array is an empty string.
-pub(super) fn text<'a>(parser: &mut Parser<'a>) -> Result<std::borrow::Cow<'a, str>, JsonError> {
+pub(super) fn text<'a>(
+    parser: &mut JsonParser<'a>,
+) -> Result<std::borrow::Cow<'a, str>, JsonError> {
     if parser.null()? {
         return Ok("".into());
     }
@@ -152,8 +154,8 @@ pub(super) fn text<'a>(parser: &mut Parser<'a>) -> Result<std::borrow::Cow<'a, s
 mod tests {
     use super::*;
 
-    fn parser(json: &str) -> Parser<'_> {
-        Parser::new(json.as_bytes()).unwrap()
+    fn parser(json: &str) -> JsonParser<'_> {
+        JsonParser::new(json.as_bytes()).unwrap()
     }
 
     #[test]

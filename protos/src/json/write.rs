@@ -9,19 +9,19 @@ use base64::Engine;
 
 use super::scalar::BASE64;
 use crate::field::{Fields, Value, utf8};
-use crate::schema::{Field, Kind, Label, Name};
+use crate::schema::{FieldDescriptor, FieldKind, FieldLabel, MessageName};
 use crate::varint;
 
 /// Converts `content`, a validated message of type `name`.
-pub(super) fn message(name: Name, content: &[u8]) -> String {
+pub(super) fn message(name: MessageName, content: &[u8]) -> String {
     let mut out = String::with_capacity(content.len() * 2);
     object(&mut out, name, content);
     out
 }
 
 /// Appends a message. Validation has bounded the recursion depth.
-fn object(out: &mut String, name: Name, content: &[u8]) {
-    let mut fields: Vec<(&'static Field, Value<'_>)> = known(name, content);
+fn object(out: &mut String, name: MessageName, content: &[u8]) {
+    let mut fields: Vec<(&'static FieldDescriptor, Value<'_>)> = known(name, content);
     fields.sort_by_key(|(field, _)| field.number);
     out.push('{');
     let empty = out.len();
@@ -41,15 +41,15 @@ fn object(out: &mut String, name: Name, content: &[u8]) {
 }
 
 /// Returns the known fields in wire order, without replaced oneof members.
-fn known(name: Name, content: &[u8]) -> Vec<(&'static Field, Value<'_>)> {
-    let mut fields: Vec<(&'static Field, Value<'_>)> = Vec::new();
+fn known(name: MessageName, content: &[u8]) -> Vec<(&'static FieldDescriptor, Value<'_>)> {
+    let mut fields: Vec<(&'static FieldDescriptor, Value<'_>)> = Vec::new();
     let mut member = 0;
     let mut replaced_until = 0;
     for found in Fields::new(content) {
         let Some(field) = name.field(found.number) else {
             continue;
         };
-        if field.label == Label::Oneof && field.number != member {
+        if field.label == FieldLabel::Oneof && field.number != member {
             member = field.number;
             replaced_until = fields.len();
         }
@@ -58,18 +58,18 @@ fn known(name: Name, content: &[u8]) -> Vec<(&'static Field, Value<'_>)> {
     let mut index = 0;
     fields.retain(|(field, _)| {
         index += 1;
-        field.label != Label::Oneof || index > replaced_until
+        field.label != FieldLabel::Oneof || index > replaced_until
     });
     fields
 }
 
 /// Appends a field from its occurrences in `run`. Returns false if it should be omitted.
-fn value(out: &mut String, run: &[(&Field, Value<'_>)]) -> bool {
+fn value(out: &mut String, run: &[(&FieldDescriptor, Value<'_>)]) -> bool {
     let [(field, _), ..] = run else { return false };
-    if field.label == Label::Repeated {
+    if field.label == FieldLabel::Repeated {
         return list(out, field, run.iter().map(|(_, value)| *value));
     }
-    if let Kind::Message(name) = field.kind {
+    if let FieldKind::Message(name) = field.kind {
         match run {
             [(_, Value::Bytes(content))] => object(out, name, content),
             // Concatenating encoded messages merges them.
@@ -82,11 +82,11 @@ fn value(out: &mut String, run: &[(&Field, Value<'_>)]) -> bool {
     }
     let last = run[run.len() - 1].1;
     scalar(out, field.kind, last);
-    field.label != Label::Single || !is_default(field.kind, last)
+    field.label != FieldLabel::Single || !is_default(field.kind, last)
 }
 
 /// Whether a value is the implicit default.
-fn is_default(kind: Kind, value: Value<'_>) -> bool {
+fn is_default(kind: FieldKind, value: Value<'_>) -> bool {
     match value {
         Value::Bytes(bytes) | Value::Group(bytes) => bytes.is_empty(),
         _ => number(kind, value) == 0,
@@ -94,20 +94,26 @@ fn is_default(kind: Kind, value: Value<'_>) -> bool {
 }
 
 /// Truncates a wire number to the width of its type, as a decoder does.
-fn number(kind: Kind, value: Value<'_>) -> u64 {
+fn number(kind: FieldKind, value: Value<'_>) -> u64 {
     let number = match value {
         Value::Varint(number) | Value::Fixed64(number) => number,
         Value::Fixed32(number) => u64::from(number),
         Value::Bytes(_) | Value::Group(_) => 0,
     };
     match kind {
-        Kind::Int32 | Kind::Sint32 | Kind::Enum(_) | Kind::Uint32 => u64::from(number as u32),
+        FieldKind::Int32 | FieldKind::Sint32 | FieldKind::Enum(_) | FieldKind::Uint32 => {
+            u64::from(number as u32)
+        }
         _ => number,
     }
 }
 
 /// Appends an array. Returns false if it is empty, which a packed field can be.
-fn list<'a>(out: &mut String, field: &Field, values: impl Iterator<Item = Value<'a>>) -> bool {
+fn list<'a>(
+    out: &mut String,
+    field: &FieldDescriptor,
+    values: impl Iterator<Item = Value<'a>>,
+) -> bool {
     out.push('[');
     let empty = out.len();
     let mut element = |value: Value<'_>| {
@@ -115,7 +121,7 @@ fn list<'a>(out: &mut String, field: &Field, values: impl Iterator<Item = Value<
             out.push(',');
         }
         match (field.kind, value) {
-            (Kind::Message(name), value) => object(out, name, bytes(value)),
+            (FieldKind::Message(name), value) => object(out, name, bytes(value)),
             (kind, value) => scalar(out, kind, value),
         }
     };
@@ -147,33 +153,33 @@ fn bytes(value: Value<'_>) -> &[u8] {
 }
 
 /// Appends a scalar.
-fn scalar(out: &mut String, kind: Kind, value: Value<'_>) {
+fn scalar(out: &mut String, kind: FieldKind, value: Value<'_>) {
     let number = number(kind, value);
     // Writing to a String cannot fail.
     let _ = match kind {
-        Kind::Bool => write!(out, "{}", number != 0),
-        Kind::Int32 | Kind::Enum(_) => write!(out, "{}", number as i32),
-        Kind::Sint32 => {
+        FieldKind::Bool => write!(out, "{}", number != 0),
+        FieldKind::Int32 | FieldKind::Enum(_) => write!(out, "{}", number as i32),
+        FieldKind::Sint32 => {
             let number = number as u32;
             write!(out, "{}", (number >> 1) as i32 ^ -((number & 1) as i32))
         }
-        Kind::Sint64 => write!(out, "\"{}\"", (number >> 1) as i64 ^ -((number & 1) as i64)),
-        Kind::Uint32 | Kind::Fixed32 => write!(out, "{}", number as u32),
-        Kind::Int64 | Kind::Sfixed64 => write!(out, "\"{}\"", number as i64),
-        Kind::Uint64 | Kind::Fixed64 => write!(out, "\"{number}\""),
-        Kind::Double => double(out, f64::from_bits(number)),
-        Kind::Text => {
+        FieldKind::Sint64 => write!(out, "\"{}\"", (number >> 1) as i64 ^ -((number & 1) as i64)),
+        FieldKind::Uint32 | FieldKind::Fixed32 => write!(out, "{}", number as u32),
+        FieldKind::Int64 | FieldKind::Sfixed64 => write!(out, "\"{}\"", number as i64),
+        FieldKind::Uint64 | FieldKind::Fixed64 => write!(out, "\"{number}\""),
+        FieldKind::Double => double(out, f64::from_bits(number)),
+        FieldKind::Text => {
             text(out, utf8(bytes(value)));
             Ok(())
         }
-        Kind::Id(_) => {
+        FieldKind::Id(_) => {
             out.push('"');
             bytes(value)
                 .iter()
                 .try_for_each(|byte| write!(out, "{byte:02x}"))
                 .map(|()| out.push('"'))
         }
-        Kind::Bytes | Kind::Message(_) => {
+        FieldKind::Bytes | FieldKind::Message(_) => {
             out.push('"');
             BASE64.encode_string(bytes(value), out);
             out.push('"');

@@ -12,7 +12,7 @@ use crate::{
     varint,
 };
 
-/// Field numbers of `Sample`.
+/// Field numbers of `DeltaSample`.
 pub(super) const STACK: u32 = 1;
 pub(super) const VALUES: u32 = 2;
 const LABEL: u32 = 3;
@@ -33,11 +33,11 @@ const STRING_FIELDS: [u32; 5] = [7, 8, 13, 14, 15];
 pub struct Delta {
     /// Names and units of the cumulative sample types. Others pass through unchanged.
     counted: &'static [(&'static str, &'static str)],
-    last: Option<Baseline>,
+    last: Option<DeltaBaseline>,
 }
 
 #[derive(Debug, Default)]
-struct Baseline {
+struct DeltaBaseline {
     time: u64,
     /// Values by stack and labels.
     stacks: HashMap<u128, Vec<i64>>,
@@ -66,7 +66,7 @@ impl Delta {
     /// # Errors
     /// Fails if the profile has a dangling reference. The state is then unchanged.
     pub fn since_last(&mut self, profile: &[u8]) -> Result<Option<Vec<u8>>, ProfileError> {
-        let tables = Tables::read(profile)?;
+        let tables = ProfileTables::read(profile)?;
         let is_counted = tables.counted(self.counted)?;
         let samples = tables.samples(is_counted.len())?;
         let mut sums = vec![0_i64; is_counted.len()];
@@ -75,7 +75,7 @@ impl Delta {
                 *sum = sum.saturating_add(*value);
             }
         }
-        let now = Baseline {
+        let now = DeltaBaseline {
             time: tables.time,
             stacks: samples
                 .iter()
@@ -107,7 +107,7 @@ impl Delta {
     }
 }
 
-impl Baseline {
+impl DeltaBaseline {
     /// Whether the process restarted, meaning that every cumulative total fell below half.
     fn has_restarted(&self, next: &Self, is_counted: &[bool]) -> bool {
         let sums = self.sums.iter().zip(&next.sums).zip(is_counted);
@@ -117,14 +117,14 @@ impl Baseline {
 }
 
 /// A stack with its labels and values, summed over duplicates.
-struct Sample<'a> {
+struct DeltaSample<'a> {
     key: u128,
     message: &'a [u8],
     values: Vec<i64>,
 }
 
 /// The lookup tables of a profile.
-pub(super) struct Tables<'a> {
+pub(super) struct ProfileTables<'a> {
     pub(super) types: Vec<&'a [u8]>,
     pub(super) samples: Vec<&'a [u8]>,
     pub(super) locations: HashMap<u64, &'a [u8]>,
@@ -133,7 +133,7 @@ pub(super) struct Tables<'a> {
     time: u64,
 }
 
-impl<'a> Tables<'a> {
+impl<'a> ProfileTables<'a> {
     pub(super) fn read(profile: &'a [u8]) -> Result<Self, ProfileError> {
         let mut tables = Self {
             types: Vec::new(),
@@ -185,8 +185,8 @@ impl<'a> Tables<'a> {
     }
 
     /// Returns the samples, merging those with the same stack and labels.
-    fn samples(&self, values: usize) -> Result<Vec<Sample<'a>>, ProfileError> {
-        let mut samples: Vec<Sample<'a>> = Vec::with_capacity(self.samples.len());
+    fn samples(&self, values: usize) -> Result<Vec<DeltaSample<'a>>, ProfileError> {
+        let mut samples: Vec<DeltaSample<'a>> = Vec::with_capacity(self.samples.len());
         let mut places = HashMap::with_capacity(self.samples.len());
         let mut identities = HashMap::with_capacity(self.locations.len());
         let mut scratch = Vec::new();
@@ -214,7 +214,7 @@ impl<'a> Tables<'a> {
             match places.entry(key) {
                 Entry::Vacant(place) => {
                     place.insert(samples.len());
-                    samples.push(Sample {
+                    samples.push(DeltaSample {
                         key,
                         message,
                         values: own,
@@ -265,10 +265,10 @@ impl<'a> Tables<'a> {
     fn write(
         &self,
         profile: &[u8],
-        samples: &[Sample<'_>],
+        samples: &[DeltaSample<'_>],
         duration: u64,
     ) -> Result<Vec<u8>, ProfileError> {
-        let needed = References::of(self, profile, samples)?;
+        let needed = TableReferences::of(self, profile, samples)?;
         let mut out = Vec::with_capacity(profile.len() / 4);
         let (mut text, mut has_samples) = (0, false);
         for field in Fields::new(profile) {
@@ -307,7 +307,7 @@ impl<'a> Tables<'a> {
     }
 }
 
-impl Sample<'_> {
+impl DeltaSample<'_> {
     fn write(&self, out: &mut Vec<u8>) {
         let (mut sample, mut values) = (Vec::with_capacity(self.message.len()), Vec::new());
         for field in Fields::new(self.message).filter(|field| field.number != VALUES) {
@@ -322,17 +322,17 @@ impl Sample<'_> {
 }
 
 /// The table entries that a set of samples refers to.
-struct References {
+struct TableReferences {
     locations: HashMap<u64, ()>,
     functions: HashMap<u64, ()>,
     texts: Vec<bool>,
 }
 
-impl References {
+impl TableReferences {
     fn of(
-        tables: &Tables<'_>,
+        tables: &ProfileTables<'_>,
         profile: &[u8],
-        samples: &[Sample<'_>],
+        samples: &[DeltaSample<'_>],
     ) -> Result<Self, ProfileError> {
         let mut needed = Self {
             locations: HashMap::new(),
@@ -346,7 +346,7 @@ impl References {
                 needed.locations.insert(location, ());
             }
             for label in field::all(sample.message, LABEL) {
-                needed.texts_of(label, &[1, 2, 4])?;
+                needed.collect_strings(label, &[1, 2, 4])?;
             }
         }
         for location in needed.locations.keys() {
@@ -357,15 +357,15 @@ impl References {
         }
         for (id, function) in &tables.functions {
             if needed.functions.contains_key(id) {
-                needed.texts_of(function, &[2, 3, 4])?;
+                needed.collect_strings(function, &[2, 3, 4])?;
             }
         }
         for field in Fields::new(profile) {
             match (field.number, field.value) {
                 (SAMPLE_TYPE | PERIOD_TYPE, Value::Bytes(kind)) => {
-                    needed.texts_of(kind, &[1, 2])?
+                    needed.collect_strings(kind, &[1, 2])?
                 }
-                (MAPPING, Value::Bytes(mapping)) => needed.texts_of(mapping, &[5, 6])?,
+                (MAPPING, Value::Bytes(mapping)) => needed.collect_strings(mapping, &[5, 6])?,
                 (number, _) if STRING_FIELDS.contains(&number) => {
                     field::varints(field.raw, number).try_for_each(|text| needed.text(text))?;
                 }
@@ -375,7 +375,7 @@ impl References {
         Ok(needed)
     }
 
-    fn texts_of(&mut self, message: &[u8], fields: &[u32]) -> Result<(), ProfileError> {
+    fn collect_strings(&mut self, message: &[u8], fields: &[u32]) -> Result<(), ProfileError> {
         let mut fields = fields.iter();
         fields.try_for_each(|number| self.text(field::varint(message, *number)))
     }
@@ -402,17 +402,17 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// The subset of pprof's `Profile` that the tests need.
+    /// The subset of pprof's `TestProfile` that the tests need.
     #[derive(Clone, PartialEq, Message)]
-    struct Profile {
+    struct TestProfile {
         #[prost(message, repeated, tag = "1")]
-        types: Vec<Kind>,
+        types: Vec<ValueType>,
         #[prost(message, repeated, tag = "2")]
-        samples: Vec<Stack>,
+        samples: Vec<StackSample>,
         #[prost(message, repeated, tag = "4")]
-        locations: Vec<Location>,
+        locations: Vec<PprofLocation>,
         #[prost(message, repeated, tag = "5")]
-        functions: Vec<Function>,
+        functions: Vec<PprofFunction>,
         #[prost(string, repeated, tag = "6")]
         texts: Vec<String>,
         #[prost(int64, tag = "9")]
@@ -422,7 +422,7 @@ pub(super) mod tests {
     }
 
     #[derive(Clone, PartialEq, Message)]
-    struct Kind {
+    struct ValueType {
         #[prost(int64, tag = "1")]
         name: i64,
         #[prost(int64, tag = "2")]
@@ -430,17 +430,17 @@ pub(super) mod tests {
     }
 
     #[derive(Clone, PartialEq, Message)]
-    struct Stack {
+    struct StackSample {
         #[prost(uint64, repeated, tag = "1")]
         locations: Vec<u64>,
         #[prost(int64, repeated, tag = "2")]
         values: Vec<i64>,
         #[prost(message, repeated, tag = "3")]
-        labels: Vec<Label>,
+        labels: Vec<PprofLabel>,
     }
 
     #[derive(Clone, PartialEq, Message)]
-    struct Label {
+    struct PprofLabel {
         #[prost(int64, tag = "1")]
         key: i64,
         #[prost(int64, tag = "3")]
@@ -448,23 +448,23 @@ pub(super) mod tests {
     }
 
     #[derive(Clone, PartialEq, Message)]
-    struct Location {
+    struct PprofLocation {
         #[prost(uint64, tag = "1")]
         id: u64,
         #[prost(uint64, tag = "3")]
         address: u64,
         #[prost(message, repeated, tag = "4")]
-        lines: Vec<Line>,
+        lines: Vec<PprofLine>,
     }
 
     #[derive(Clone, PartialEq, Message)]
-    struct Line {
+    struct PprofLine {
         #[prost(uint64, tag = "1")]
         function: u64,
     }
 
     #[derive(Clone, PartialEq, Message)]
-    struct Function {
+    struct PprofFunction {
         #[prost(uint64, tag = "1")]
         id: u64,
         #[prost(int64, tag = "2")]
@@ -483,12 +483,12 @@ pub(super) mod tests {
     /// Builds a heap profile from stacks (leaf first) and values. Locations are numbered in order
     /// of appearance, so IDs differ between profiles.
     pub(in crate::pprof) fn profile(time: i64, stacks: &[(&[&str], [i64; 4])]) -> Vec<u8> {
-        let mut profile = Profile {
+        let mut profile = TestProfile {
             time,
             texts: vec![String::new(), "count".to_owned(), "bytes".to_owned()],
-            ..Profile::default()
+            ..TestProfile::default()
         };
-        let text = |profile: &mut Profile, text: &str| {
+        let text = |profile: &mut TestProfile, text: &str| {
             let known = profile.texts.iter().position(|known| known == text);
             known.unwrap_or_else(|| {
                 profile.texts.push(text.to_owned());
@@ -498,23 +498,23 @@ pub(super) mod tests {
         for (at, kind) in KINDS.iter().enumerate() {
             let name = text(&mut profile, kind);
             let unit = 1 + (at % 2) as i64;
-            profile.types.push(Kind { name, unit });
+            profile.types.push(ValueType { name, unit });
         }
         for (functions, values) in stacks {
-            let mut stack = Stack {
+            let mut stack = StackSample {
                 values: values.to_vec(),
-                ..Stack::default()
+                ..StackSample::default()
             };
             for function in *functions {
                 let name = text(&mut profile, function);
                 let known = profile.functions.iter().find(|known| known.name == name);
                 let id = known.map(|known| known.id).unwrap_or_else(|| {
                     let id = profile.functions.len() as u64 + 1;
-                    profile.functions.push(Function { id, name });
-                    profile.locations.push(Location {
+                    profile.functions.push(PprofFunction { id, name });
+                    profile.locations.push(PprofLocation {
                         id,
                         address: 0,
-                        lines: vec![Line { function: id }],
+                        lines: vec![PprofLine { function: id }],
                     });
                     id
                 });
@@ -527,7 +527,7 @@ pub(super) mod tests {
 
     /// Returns the stacks with their values, the time and the duration.
     fn shown(bytes: &[u8]) -> (Vec<(String, Vec<i64>)>, i64, i64) {
-        let profile = Profile::decode(bytes).unwrap();
+        let profile = TestProfile::decode(bytes).unwrap();
         let name = |location: &u64| {
             let mut functions = profile.functions.iter();
             let function = functions.find(|function| function.id == *location).unwrap();
@@ -563,7 +563,7 @@ pub(super) mod tests {
             ("a;main".to_owned(), vec![3, 30, 1, 10]),
         ];
         assert_eq!(shown(&made), (expected, 250, 150));
-        let profile = Profile::decode(&*made).unwrap();
+        let profile = TestProfile::decode(&*made).unwrap();
         assert!(
             !profile.texts.contains(&"b".to_owned()),
             "{:?}",
@@ -588,11 +588,15 @@ pub(super) mod tests {
         let mut delta = Delta::new(COUNTED);
         let good = profile(1, &[(&["a"], [1, 1, 0, 0])]);
         delta.since_last(&good).unwrap();
-        let decoded = Profile::decode(&*good).unwrap();
-        let broken: [fn(&mut Profile); 4] = [
+        let decoded = TestProfile::decode(&*good).unwrap();
+        let broken: [fn(&mut TestProfile); 4] = [
             |profile| profile.samples[0].locations.push(77),
             |profile| profile.samples[0].values.push(1),
-            |profile| profile.samples[0].labels.push(Label { key: 99, number: 1 }),
+            |profile| {
+                profile.samples[0]
+                    .labels
+                    .push(PprofLabel { key: 99, number: 1 })
+            },
             |profile| profile.types[0].name = -1,
         ];
         for harm in broken {
@@ -620,15 +624,17 @@ pub(super) mod tests {
     #[test]
     fn stacks_are_distinguished_by_labels_and_addresses() {
         let stack: (&[&str], _) = (&["a"], [1, 1, 0, 0]);
-        let mut profile = Profile::decode(&*profile(1, &[stack, stack])).unwrap();
-        profile.samples[1].labels.push(Label { key: 1, number: 8 });
+        let mut profile = TestProfile::decode(&*profile(1, &[stack, stack])).unwrap();
+        profile.samples[1]
+            .labels
+            .push(PprofLabel { key: 1, number: 8 });
         let mut delta = Delta::new(COUNTED);
         delta.since_last(&profile.encode_to_vec()).unwrap();
         profile.samples[1].values[0] = 4;
         let made = delta.since_last(&profile.encode_to_vec()).unwrap().unwrap();
-        let made = Profile::decode(&*made).unwrap();
+        let made = TestProfile::decode(&*made).unwrap();
         assert_eq!(made.samples.len(), 1);
-        assert_eq!(made.samples[0].labels, [Label { key: 1, number: 8 }]);
+        assert_eq!(made.samples[0].labels, [PprofLabel { key: 1, number: 8 }]);
         assert_eq!(made.samples[0].values, [3, 0, 0, 0]);
     }
 }

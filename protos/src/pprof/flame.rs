@@ -4,7 +4,7 @@ use hashbrown::HashMap;
 
 use super::{
     ProfileError,
-    delta::{STACK, Tables, VALUES, signed},
+    delta::{ProfileTables, STACK, VALUES, signed},
     malformed,
 };
 use crate::field;
@@ -46,7 +46,7 @@ pub struct FlameGraph<'a> {
 /// # Errors
 /// Fails if the profile has a dangling reference.
 pub fn flame_graph(profile: &[u8]) -> Result<FlameGraph<'_>, ProfileError> {
-    let tables = Tables::read(profile)?;
+    let tables = ProfileTables::read(profile)?;
     let text = |number: u64| tables.text(number).map(field::utf8);
     let first = field::varint(profile, DEFAULT_SAMPLE_TYPE);
     let mut types = tables.types.iter();
@@ -86,13 +86,13 @@ pub fn flame_graph(profile: &[u8]) -> Result<FlameGraph<'_>, ProfileError> {
 /// A call tree whose names are string indexes.
 struct CallTree {
     /// The root is at index 0.
-    calls: Vec<Call>,
+    calls: Vec<CallNode>,
     /// Node index by parent index and name.
     places: HashMap<(usize, u64), usize>,
 }
 
 #[derive(Default)]
-struct Call {
+struct CallNode {
     name: u64,
     value: u64,
     calls: Vec<usize>,
@@ -101,7 +101,7 @@ struct Call {
 impl Default for CallTree {
     fn default() -> Self {
         Self {
-            calls: vec![Call::default()],
+            calls: vec![CallNode::default()],
             places: HashMap::new(),
         }
     }
@@ -116,9 +116,9 @@ impl CallTree {
             let next = self.calls.len();
             let place = *self.places.entry((at, name)).or_insert(next);
             if place == next {
-                self.calls.push(Call {
+                self.calls.push(CallNode {
                     name,
-                    ..Call::default()
+                    ..CallNode::default()
                 });
                 self.calls[at].calls.push(place);
             }

@@ -17,8 +17,8 @@ use super::translate::show;
 use crate::accept::replace_invalid_utf8;
 use crate::check::check_message;
 use crate::field::{self, Fields, Value};
-use crate::schema::Name;
-use crate::{Budget, Counts, Reason, WireError};
+use crate::schema::MessageName;
+use crate::{Budget, Counts, WireError, WireErrorKind};
 
 /// Maximum length of a rejection message, which goes to the client and the log.
 const MESSAGE_BYTES: usize = 300;
@@ -33,10 +33,10 @@ pub enum Version {
 }
 
 impl Version {
-    fn request(self) -> Name {
+    fn request(self) -> MessageName {
         match self {
-            Self::V1 => Name::WriteRequest,
-            Self::V2 => Name::WriteRequestV2,
+            Self::V1 => MessageName::WriteRequest,
+            Self::V2 => MessageName::WriteRequestV2,
         }
     }
 }
@@ -95,7 +95,7 @@ pub fn check_write(version: Version, body: &[u8], budget: &Budget) -> Result<Cou
 /// Fails if the body is malformed or exceeds `budget`; nothing is accepted then.
 pub fn accept(version: Version, body: &[u8], budget: &Budget) -> Result<Accepted, WireError> {
     let (counts, is_text) = match check_write(version, body, budget) {
-        Err(error) if error.reason() == Reason::Utf8 => {
+        Err(error) if error.reason() == WireErrorKind::Utf8 => {
             let mut valid = body.to_vec();
             replace_invalid_utf8(version.request(), &mut valid);
             (check_write(version, &valid, budget)?, false)
@@ -176,8 +176,8 @@ fn accept_v1(body: &[u8], is_text: bool) -> Accepted {
     let mut at = 0;
     while let Some(field) = fields.next() {
         let start = std::mem::replace(&mut at, fields.offset());
-        let is_text =
-            is_text || check_message(Name::WriteRequest, field.raw, &Budget::UNLIMITED).is_ok();
+        let is_text = is_text
+            || check_message(MessageName::WriteRequest, field.raw, &Budget::UNLIMITED).is_ok();
         let keep = match (field.number, field.value) {
             (1, Value::Bytes(series)) => {
                 let written = count_v1(series);

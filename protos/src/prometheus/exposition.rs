@@ -38,10 +38,10 @@ pub use error::{ParseError, Place, Problem};
 pub use write::{Exposition, FamilyWriter};
 
 use error::LineError;
-use line::{Content, Line};
-use lines::Lines;
-use protobuf::Protobuf;
-use series::Dialect;
+use line::{LineContent, ParsedLine};
+use lines::LineBuffer;
+use protobuf::ProtobufParser;
+use series::TextDialect;
 
 use super::MetricKind;
 
@@ -90,14 +90,14 @@ pub struct Parser {
 #[derive(Debug)]
 enum FormatParser {
     Lines(TextParser),
-    Protobuf(Box<Protobuf>),
+    Protobuf(Box<ProtobufParser>),
 }
 
 /// State for the two text formats.
 #[derive(Debug)]
 struct TextParser {
-    lines: Lines,
-    dialect: Dialect,
+    lines: LineBuffer,
+    dialect: TextDialect,
     /// The most recently declared metric type.
     kind: MetricKind,
     /// Whether `# EOF` was read.
@@ -109,16 +109,16 @@ impl Parser {
     pub fn new(format: Format, options: Options) -> Self {
         let text = |dialect| {
             FormatParser::Lines(TextParser {
-                lines: Lines::new(options.line_bytes),
+                lines: LineBuffer::new(options.line_bytes),
                 dialect,
                 kind: MetricKind::Unknown,
                 ended: false,
             })
         };
         let form = match format {
-            Format::Text => text(Dialect::Text),
-            Format::OpenMetrics => text(Dialect::OpenMetrics),
-            Format::Protobuf => FormatParser::Protobuf(Box::new(Protobuf::new(options))),
+            Format::Text => text(TextDialect::Text),
+            Format::OpenMetrics => text(TextDialect::OpenMetrics),
+            Format::Protobuf => FormatParser::Protobuf(Box::new(ProtobufParser::new(options))),
         };
         Self { form }
     }
@@ -182,16 +182,16 @@ impl TextParser {
             }
             let bytes = self.lines.bytes(&range);
             let line = match self.dialect {
-                Dialect::Text => line::text(bytes, expected),
-                Dialect::OpenMetrics => line::open_metrics(bytes, expected),
+                TextDialect::Text => line::text(bytes, expected),
+                TextDialect::OpenMetrics => line::open_metrics(bytes, expected),
             };
             match line {
-                Ok(Line::Nothing) => self.lines.consume(&range),
-                Ok(Line::End) => {
+                Ok(ParsedLine::Nothing) => self.lines.consume(&range),
+                Ok(ParsedLine::End) => {
                     self.ended = true;
                     self.lines.consume(&range);
                 }
-                Ok(Line::Content(content)) => break (range, content),
+                Ok(ParsedLine::Content(content)) => break (range, content),
                 // The newline was inside quotes, so the line continues.
                 Err(fault) if fault.problem == Problem::Quote && self.may_extend(&range) => {
                     self.lines.extend(&range, fault.at);
@@ -199,7 +199,7 @@ impl TextParser {
                 Err(fault) => return Err(self.lines.error(fault, &range)),
             }
         };
-        if let Content::Kind { kind, .. } = content {
+        if let LineContent::Kind { kind, .. } = content {
             self.kind = kind;
         }
         self.lines.consume(&range);
@@ -212,11 +212,11 @@ impl TextParser {
     }
 
     fn may_extend(&self, range: &lines::LineRange) -> bool {
-        self.dialect == Dialect::Text && !range.extended
+        self.dialect == TextDialect::Text && !range.extended
     }
 
     fn end(&self) -> Result<Option<Entry<'_>>, ParseError> {
-        if self.dialect == Dialect::OpenMetrics && self.lines.is_finished() && !self.ended {
+        if self.dialect == TextDialect::OpenMetrics && self.lines.is_finished() && !self.ended {
             Err(self.lines.unfinished())
         } else {
             Ok(None)

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, HashSet};
 use super::{LabelSet, Metadata, MetricKind, SeriesWriter, Written};
 use crate::attribute::write_value;
 use crate::{Attribute, AttributeValue, Metric, MetricKind as Kind, Resource, Scope, resources};
-use buckets::Buckets;
+use buckets::BucketBuffers;
 use name::{label_name, metric_name};
 
 pub use crate::deprecated::from_otlp::*;
@@ -131,13 +131,13 @@ pub struct Converter {
     resource: Vec<(String, String)>,
     scope: Vec<(String, String)>,
     exemplar: LabelSet,
-    buckets: Buckets,
+    buckets: BucketBuffers,
     native: Vec<u8>,
     text: String,
 }
 
 /// State shared by all points of a resource.
-struct Request<'a, 'b> {
+struct ResourceContext<'a, 'b> {
     options: Options,
     state: &'b mut dyn SeriesState,
     resource: Resource<'a>,
@@ -170,7 +170,7 @@ impl Converter {
         self.writer.take();
         self.dropped = Dropped::default();
         for resource in resources(body) {
-            let mut request = Request {
+            let mut request = ResourceContext {
                 options,
                 state: &mut *state,
                 resource,
@@ -192,7 +192,7 @@ impl Converter {
 
     fn resource(
         &mut self,
-        request: &mut Request<'_, '_>,
+        request: &mut ResourceContext<'_, '_>,
         now: i64,
     ) -> Result<(), OutputLimitError> {
         self.identify(request.resource);
@@ -236,7 +236,7 @@ impl Converter {
 
     fn scope(
         &mut self,
-        request: &mut Request<'_, '_>,
+        request: &mut ResourceContext<'_, '_>,
         scope: Scope<'_>,
         now: i64,
     ) -> Result<(), OutputLimitError> {
@@ -268,7 +268,7 @@ impl Converter {
         &mut self,
         name: &str,
         help: &str,
-        request: &mut Request<'_, '_>,
+        request: &mut ResourceContext<'_, '_>,
         now: i64,
     ) -> Result<(), OutputLimitError> {
         self.encode(name)?;
@@ -289,7 +289,7 @@ impl Converter {
 
     fn metric(
         &mut self,
-        request: &mut Request<'_, '_>,
+        request: &mut ResourceContext<'_, '_>,
         metric: Metric<'_>,
     ) -> Result<(), OutputLimitError> {
         let name = metric_name(metric, request.options.suffixes);

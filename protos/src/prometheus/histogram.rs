@@ -5,7 +5,7 @@
 
 use crate::check::check_message;
 use crate::field::{self, Fields, Value};
-use crate::schema::Name;
+use crate::schema::MessageName;
 use crate::{Budget, varint};
 
 pub(super) use crate::field::{varints, write_bytes, write_varint};
@@ -118,7 +118,7 @@ pub(super) fn write_double(out: &mut Vec<u8>, number: u32, value: f64) {
 /// # Errors
 /// Returns the first violated rule.
 pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramError> {
-    check_message(Name::NativeHistogram, encoded, &Budget::UNLIMITED)
+    check_message(MessageName::NativeHistogram, encoded, &Budget::UNLIMITED)
         .map_err(|_| HistogramError::Malformed)?;
     let schema = unzigzag32(field::varint(encoded, 4));
     let zero_threshold = f64::from_bits(field::fixed64(encoded, 5));
@@ -156,7 +156,7 @@ pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramError> {
 
 /// Summary of the spans of one side.
 #[derive(Default)]
-struct Spans {
+struct SpanSummary {
     count: u64,
     /// Number of buckets.
     length: u64,
@@ -165,8 +165,8 @@ struct Spans {
     first: i32,
 }
 
-fn spans(encoded: &[u8], number: u32) -> Result<Spans, HistogramError> {
-    let mut spans = Spans::default();
+fn spans(encoded: &[u8], number: u32) -> Result<SpanSummary, HistogramError> {
+    let mut spans = SpanSummary::default();
     for span in field::all(encoded, number) {
         let offset = unzigzag32(field::varint(span, 1));
         let length = field::varint(span, 2) & u64::from(u32::MAX);
@@ -183,7 +183,10 @@ fn spans(encoded: &[u8], number: u32) -> Result<Spans, HistogramError> {
     Ok(spans)
 }
 
-fn check_bounds(bounds: impl Iterator<Item = f64>, spans: &Spans) -> Result<(), HistogramError> {
+fn check_bounds(
+    bounds: impl Iterator<Item = f64>,
+    spans: &SpanSummary,
+) -> Result<(), HistogramError> {
     let mut before = f64::NEG_INFINITY;
     let mut count = 0;
     for bound in bounds {

@@ -116,11 +116,11 @@ pub struct DuplicateLabelError(pub String);
 pub struct LabelSet {
     /// Storage for all names and values, including replaced ones, until the set is cleared.
     text: String,
-    pairs: Vec<Pair>,
+    pairs: Vec<LabelPair>,
 }
 
 #[derive(Clone, Debug)]
-struct Pair {
+struct LabelPair {
     name: Range<u32>,
     value: Range<u32>,
 }
@@ -151,7 +151,7 @@ impl LabelSet {
     pub fn push(&mut self, name: &str, value: &str) {
         let name = self.keep(name);
         let value = self.keep(value);
-        self.pairs.push(Pair { name, value });
+        self.pairs.push(LabelPair { name, value });
     }
 
     /// The value of a label, or empty if it is absent.

@@ -3,7 +3,7 @@
 use super::histogram::{
     CUSTOM, check_histogram, unzigzag32, write_bytes, write_double, write_varint,
 };
-use super::spans::{NEGATIVE, POSITIVE, Side, buckets, zigzag};
+use super::spans::{NEGATIVE, POSITIVE, SpanBuffers, buckets, zigzag};
 use crate::field::{self, Fields};
 
 /// The lowest schema.
@@ -36,7 +36,7 @@ pub fn coarser(histogram: &[u8], schema: i32) -> Option<Vec<u8>> {
         out.extend_from_slice(found.raw);
     }
     write_varint(&mut out, 4, zigzag(i64::from(schema)));
-    let (mut side, mut packed) = (Side::default(), Vec::new());
+    let (mut side, mut packed) = (SpanBuffers::default(), Vec::new());
     for numbers in [NEGATIVE, POSITIVE] {
         side.clear();
         let (mut index, mut sum) = (0, 0u64);
@@ -59,7 +59,7 @@ pub fn coarser(histogram: &[u8], schema: i32) -> Option<Vec<u8>> {
     Some(out)
 }
 
-fn flush(side: &mut Side, index: i64, sum: &mut u64) {
+fn flush(side: &mut SpanBuffers, index: i64, sum: &mut u64) {
     if *sum != 0 {
         side.add(index, std::mem::take(sum));
     }
@@ -97,7 +97,7 @@ pub fn from_classic(upto: &[(f64, f64)], count: Option<f64>, sum: f64, out: &mut
     let all = || finite().map(|(_, count)| *count).chain([count]);
     let is_whole = |number: f64| number >= 0.0 && number.fract() == 0.0 && number < 2f64.powi(63);
     let is_float = !all().all(is_whole);
-    let mut side = Side::default();
+    let mut side = SpanBuffers::default();
     let mut before = 0.0;
     for (index, upto) in all().enumerate() {
         let inside = upto - before;

@@ -15,7 +15,7 @@ pub(super) const POSITIVE: Numbers = (11, 12, 13);
 
 /// Reusable buffers for one side.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Side {
+pub(super) struct SpanBuffers {
     /// Offset and length of each span.
     spans: Vec<(i64, u64)>,
     /// Integer counts or float bits. Zero is the same in both.
@@ -24,7 +24,7 @@ pub(super) struct Side {
     next: i64,
 }
 
-impl Side {
+impl SpanBuffers {
     pub(super) fn clear(&mut self) {
         self.spans.clear();
         self.counts.clear();
@@ -79,7 +79,7 @@ impl Side {
     }
 }
 
-/// Iterates over the bucket indexes and counts of one side, in the form that [`Side::add`] expects.
+/// Iterates over the bucket indexes and counts of one side, in the form that [`SpanBuffers::add`] expects.
 pub(super) fn buckets(
     histogram: &[u8],
     (spans, deltas, counts): Numbers,

@@ -14,8 +14,8 @@ use std::collections::HashMap;
 
 use super::{Families, Labels, MetricKind, NAME, SeriesView, is_stale, series};
 use crate::field;
-use family::{Family, OtlpType};
-use resource::Resource;
+use family::{FamilyBuilder, OtlpType};
+use resource::ResourceBuilder;
 
 pub use resource::Origin;
 
@@ -60,7 +60,7 @@ impl Dropped {
 /// `version` is the version of the default scope.
 pub fn convert(body: &[u8], origin: &Origin, version: &str) -> Converted {
     let request_metadata = request_metadata(body);
-    let mut conversion = Conversion {
+    let mut conversion = ConversionState {
         origin,
         request_metadata: &request_metadata,
         resources: Vec::new(),
@@ -95,10 +95,10 @@ fn request_metadata(body: &[u8]) -> Families {
 }
 
 /// State of one conversion.
-struct Conversion<'a> {
+struct ConversionState<'a> {
     origin: &'a Origin,
     request_metadata: &'a Families,
-    resources: Vec<Resource<'a>>,
+    resources: Vec<ResourceBuilder<'a>>,
     /// Resource index by job and instance.
     index: HashMap<(&'a str, &'a str), usize>,
     dropped: Dropped,
@@ -136,7 +136,7 @@ impl<'a> SeriesKey<'a> {
     }
 }
 
-impl<'a> Conversion<'a> {
+impl<'a> ConversionState<'a> {
     /// Looks up a series' metadata, preferring the target's over the request's.
     fn family_of(&self, name: &'a str) -> Option<(&'a str, &'a super::Family)> {
         let origin: &'a Origin = self.origin;
@@ -243,7 +243,8 @@ impl<'a> Conversion<'a> {
             return self.resources.len() - 1;
         }
         *self.index.entry((job, instance)).or_insert_with(|| {
-            self.resources.push(Resource::new(job, instance, origin));
+            self.resources
+                .push(ResourceBuilder::new(job, instance, origin));
             self.resources.len() - 1
         })
     }
@@ -254,7 +255,7 @@ impl<'a> Conversion<'a> {
         place: SeriesKey<'a>,
         known: Option<(&'a str, &'a super::Family)>,
         form: OtlpType,
-    ) -> &mut Family<'a> {
+    ) -> &mut FamilyBuilder<'a> {
         let name = match form {
             // Each series name becomes its own metric.
             OtlpType::Gauge => place.name,

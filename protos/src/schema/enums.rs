@@ -1,8 +1,8 @@
 //! Enum value names, indexed by number.
 
-use super::Kind::{self, Enum};
+use super::FieldKind::{self, Enum};
 
-pub(super) const SEVERITY: Kind = Enum(&[
+pub(super) const SEVERITY: FieldKind = Enum(&[
     "SEVERITY_NUMBER_UNSPECIFIED",
     "SEVERITY_NUMBER_TRACE",
     "SEVERITY_NUMBER_TRACE2",
@@ -30,13 +30,13 @@ pub(super) const SEVERITY: Kind = Enum(&[
     "SEVERITY_NUMBER_FATAL4",
 ]);
 
-pub(super) const TEMPORALITY: Kind = Enum(&[
+pub(super) const TEMPORALITY: FieldKind = Enum(&[
     "AGGREGATION_TEMPORALITY_UNSPECIFIED",
     "AGGREGATION_TEMPORALITY_DELTA",
     "AGGREGATION_TEMPORALITY_CUMULATIVE",
 ]);
 
-pub(super) const SPAN_KIND: Kind = Enum(&[
+pub(super) const SPAN_KIND: FieldKind = Enum(&[
     "SPAN_KIND_UNSPECIFIED",
     "SPAN_KIND_INTERNAL",
     "SPAN_KIND_SERVER",
@@ -45,8 +45,8 @@ pub(super) const SPAN_KIND: Kind = Enum(&[
     "SPAN_KIND_CONSUMER",
 ]);
 
-pub(super) const STATUS_CODE: Kind =
+pub(super) const STATUS_CODE: FieldKind =
     Enum(&["STATUS_CODE_UNSET", "STATUS_CODE_OK", "STATUS_CODE_ERROR"]);
 
 /// A remote write enum, which needs no names because it has no JSON form.
-pub(super) const UNNAMED: Kind = Enum(&[]);
+pub(super) const UNNAMED: FieldKind = Enum(&[]);

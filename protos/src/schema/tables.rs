@@ -1,91 +1,96 @@
 //! The fields of every message in `opentelemetry/proto` 1.10 and remote write 1.0 and 2.0-rc.4.
 
-use super::Kind::{
+use super::FieldKind::{
     Bool, Bytes, Double, Fixed32, Fixed64, Id, Int32, Int64, Message, Sfixed64, Sint32, Sint64,
     Text, Uint32, Uint64,
 };
 use super::enums::{SEVERITY, SPAN_KIND, STATUS_CODE, TEMPORALITY, UNNAMED};
-use super::{Field, Kind, Label, Name};
+use super::{FieldDescriptor, FieldKind, FieldLabel, MessageName};
 
-const TRACE_ID: Kind = Id(16);
+const TRACE_ID: FieldKind = Id(16);
 
-const SPAN_ID: Kind = Id(8);
+const SPAN_ID: FieldKind = Id(8);
 
-pub(super) const fn fields(name: Name) -> &'static [Field] {
+pub(super) const fn fields(name: MessageName) -> &'static [FieldDescriptor] {
     match name {
-        Name::LogsRequest => LOGS_REQUEST,
-        Name::ResourceLogs => RESOURCE_LOGS,
-        Name::ScopeLogs => SCOPE_LOGS,
-        Name::LogRecord => LOG_RECORD,
-        Name::MetricsRequest => METRICS_REQUEST,
-        Name::ResourceMetrics => RESOURCE_METRICS,
-        Name::ScopeMetrics => SCOPE_METRICS,
-        Name::Metric => METRIC,
-        Name::Gauge => GAUGE,
-        Name::Sum => SUM,
-        Name::Histogram => HISTOGRAM,
-        Name::ExponentialHistogram => EXPONENTIAL_HISTOGRAM,
-        Name::Summary => SUMMARY,
-        Name::NumberDataPoint => NUMBER_DATA_POINT,
-        Name::HistogramDataPoint => HISTOGRAM_DATA_POINT,
-        Name::ExponentialHistogramDataPoint => EXPONENTIAL_HISTOGRAM_DATA_POINT,
-        Name::Buckets => BUCKETS,
-        Name::SummaryDataPoint => SUMMARY_DATA_POINT,
-        Name::ValueAtQuantile => VALUE_AT_QUANTILE,
-        Name::Exemplar => EXEMPLAR,
-        Name::TracesRequest => TRACES_REQUEST,
-        Name::ResourceSpans => RESOURCE_SPANS,
-        Name::ScopeSpans => SCOPE_SPANS,
-        Name::Span => SPAN,
-        Name::Event => EVENT,
-        Name::Link => LINK,
-        Name::SpanStatus => SPAN_STATUS,
-        Name::Resource => RESOURCE,
-        Name::EntityRef => ENTITY_REF,
-        Name::Scope => SCOPE,
-        Name::KeyValue => KEY_VALUE,
-        Name::AnyValue => ANY_VALUE,
-        Name::ArrayValue => ARRAY_VALUE,
-        Name::KeyValueList => KEY_VALUE_LIST,
-        Name::LogsResponse => LOGS_RESPONSE,
-        Name::LogsPartialSuccess => LOGS_PARTIAL_SUCCESS,
-        Name::MetricsResponse => METRICS_RESPONSE,
-        Name::MetricsPartialSuccess => METRICS_PARTIAL_SUCCESS,
-        Name::TracesResponse => TRACES_RESPONSE,
-        Name::TracesPartialSuccess => TRACES_PARTIAL_SUCCESS,
-        Name::WriteRequest => WRITE_REQUEST,
-        Name::WriteSeries => WRITE_SERIES,
-        Name::WriteLabel => WRITE_LABEL,
-        Name::WriteSample => WRITE_SAMPLE,
-        Name::WriteExemplar => WRITE_EXEMPLAR,
-        Name::WriteMetadata => WRITE_METADATA,
-        Name::NativeHistogram => NATIVE_HISTOGRAM,
-        Name::BucketSpan => BUCKET_SPAN,
-        Name::WriteRequestV2 => WRITE_REQUEST_V2,
-        Name::WriteSeriesV2 => WRITE_SERIES_V2,
-        Name::WriteExemplarV2 => WRITE_EXEMPLAR_V2,
-        Name::WriteMetadataV2 => WRITE_METADATA_V2,
+        MessageName::LogsRequest => LOGS_REQUEST,
+        MessageName::ResourceLogs => RESOURCE_LOGS,
+        MessageName::ScopeLogs => SCOPE_LOGS,
+        MessageName::LogRecord => LOG_RECORD,
+        MessageName::MetricsRequest => METRICS_REQUEST,
+        MessageName::ResourceMetrics => RESOURCE_METRICS,
+        MessageName::ScopeMetrics => SCOPE_METRICS,
+        MessageName::Metric => METRIC,
+        MessageName::Gauge => GAUGE,
+        MessageName::Sum => SUM,
+        MessageName::Histogram => HISTOGRAM,
+        MessageName::ExponentialHistogram => EXPONENTIAL_HISTOGRAM,
+        MessageName::Summary => SUMMARY,
+        MessageName::NumberDataPoint => NUMBER_DATA_POINT,
+        MessageName::HistogramDataPoint => HISTOGRAM_DATA_POINT,
+        MessageName::ExponentialHistogramDataPoint => EXPONENTIAL_HISTOGRAM_DATA_POINT,
+        MessageName::Buckets => BUCKETS,
+        MessageName::SummaryDataPoint => SUMMARY_DATA_POINT,
+        MessageName::ValueAtQuantile => VALUE_AT_QUANTILE,
+        MessageName::Exemplar => EXEMPLAR,
+        MessageName::TracesRequest => TRACES_REQUEST,
+        MessageName::ResourceSpans => RESOURCE_SPANS,
+        MessageName::ScopeSpans => SCOPE_SPANS,
+        MessageName::Span => SPAN,
+        MessageName::Event => EVENT,
+        MessageName::Link => LINK,
+        MessageName::SpanStatus => SPAN_STATUS,
+        MessageName::Resource => RESOURCE,
+        MessageName::EntityRef => ENTITY_REF,
+        MessageName::Scope => SCOPE,
+        MessageName::KeyValue => KEY_VALUE,
+        MessageName::AnyValue => ANY_VALUE,
+        MessageName::ArrayValue => ARRAY_VALUE,
+        MessageName::KeyValueList => KEY_VALUE_LIST,
+        MessageName::LogsResponse => LOGS_RESPONSE,
+        MessageName::LogsPartialSuccess => LOGS_PARTIAL_SUCCESS,
+        MessageName::MetricsResponse => METRICS_RESPONSE,
+        MessageName::MetricsPartialSuccess => METRICS_PARTIAL_SUCCESS,
+        MessageName::TracesResponse => TRACES_RESPONSE,
+        MessageName::TracesPartialSuccess => TRACES_PARTIAL_SUCCESS,
+        MessageName::WriteRequest => WRITE_REQUEST,
+        MessageName::WriteSeries => WRITE_SERIES,
+        MessageName::WriteLabel => WRITE_LABEL,
+        MessageName::WriteSample => WRITE_SAMPLE,
+        MessageName::WriteExemplar => WRITE_EXEMPLAR,
+        MessageName::WriteMetadata => WRITE_METADATA,
+        MessageName::NativeHistogram => NATIVE_HISTOGRAM,
+        MessageName::BucketSpan => BUCKET_SPAN,
+        MessageName::WriteRequestV2 => WRITE_REQUEST_V2,
+        MessageName::WriteSeriesV2 => WRITE_SERIES_V2,
+        MessageName::WriteExemplarV2 => WRITE_EXEMPLAR_V2,
+        MessageName::WriteMetadataV2 => WRITE_METADATA_V2,
     }
 }
 
-const fn one(number: u32, name: &'static str, kind: Kind) -> Field {
-    labelled(number, name, kind, Label::Single)
+const fn one(number: u32, name: &'static str, kind: FieldKind) -> FieldDescriptor {
+    labelled(number, name, kind, FieldLabel::Single)
 }
 
-const fn many(number: u32, name: &'static str, kind: Kind) -> Field {
-    labelled(number, name, kind, Label::Repeated)
+const fn many(number: u32, name: &'static str, kind: FieldKind) -> FieldDescriptor {
+    labelled(number, name, kind, FieldLabel::Repeated)
 }
 
-const fn maybe(number: u32, name: &'static str, kind: Kind) -> Field {
-    labelled(number, name, kind, Label::Optional)
+const fn maybe(number: u32, name: &'static str, kind: FieldKind) -> FieldDescriptor {
+    labelled(number, name, kind, FieldLabel::Optional)
 }
 
-const fn either(number: u32, name: &'static str, kind: Kind) -> Field {
-    labelled(number, name, kind, Label::Oneof)
+const fn either(number: u32, name: &'static str, kind: FieldKind) -> FieldDescriptor {
+    labelled(number, name, kind, FieldLabel::Oneof)
 }
 
-const fn labelled(number: u32, name: &'static str, kind: Kind, label: Label) -> Field {
-    Field {
+const fn labelled(
+    number: u32,
+    name: &'static str,
+    kind: FieldKind,
+    label: FieldLabel,
+) -> FieldDescriptor {
+    FieldDescriptor {
         number,
         name,
         kind,
@@ -93,26 +98,27 @@ const fn labelled(number: u32, name: &'static str, kind: Kind, label: Label) -> 
     }
 }
 
-const LOGS_REQUEST: &[Field] = &[many(1, "resource_logs", Message(Name::ResourceLogs))];
+const LOGS_REQUEST: &[FieldDescriptor] =
+    &[many(1, "resource_logs", Message(MessageName::ResourceLogs))];
 
-const RESOURCE_LOGS: &[Field] = &[
-    one(1, "resource", Message(Name::Resource)),
-    many(2, "scope_logs", Message(Name::ScopeLogs)),
+const RESOURCE_LOGS: &[FieldDescriptor] = &[
+    one(1, "resource", Message(MessageName::Resource)),
+    many(2, "scope_logs", Message(MessageName::ScopeLogs)),
     one(3, "schema_url", Text),
 ];
 
-const SCOPE_LOGS: &[Field] = &[
-    one(1, "scope", Message(Name::Scope)),
-    many(2, "log_records", Message(Name::LogRecord)),
+const SCOPE_LOGS: &[FieldDescriptor] = &[
+    one(1, "scope", Message(MessageName::Scope)),
+    many(2, "log_records", Message(MessageName::LogRecord)),
     one(3, "schema_url", Text),
 ];
 
-const LOG_RECORD: &[Field] = &[
+const LOG_RECORD: &[FieldDescriptor] = &[
     one(1, "time_unix_nano", Fixed64),
     one(2, "severity_number", SEVERITY),
     one(3, "severity_text", Text),
-    one(5, "body", Message(Name::AnyValue)),
-    many(6, "attributes", Message(Name::KeyValue)),
+    one(5, "body", Message(MessageName::AnyValue)),
+    many(6, "attributes", Message(MessageName::KeyValue)),
     one(7, "dropped_attributes_count", Uint32),
     one(8, "flags", Fixed32),
     one(9, "trace_id", TRACE_ID),
@@ -121,139 +127,156 @@ const LOG_RECORD: &[Field] = &[
     one(12, "event_name", Text),
 ];
 
-const METRICS_REQUEST: &[Field] = &[many(1, "resource_metrics", Message(Name::ResourceMetrics))];
+const METRICS_REQUEST: &[FieldDescriptor] = &[many(
+    1,
+    "resource_metrics",
+    Message(MessageName::ResourceMetrics),
+)];
 
-const RESOURCE_METRICS: &[Field] = &[
-    one(1, "resource", Message(Name::Resource)),
-    many(2, "scope_metrics", Message(Name::ScopeMetrics)),
+const RESOURCE_METRICS: &[FieldDescriptor] = &[
+    one(1, "resource", Message(MessageName::Resource)),
+    many(2, "scope_metrics", Message(MessageName::ScopeMetrics)),
     one(3, "schema_url", Text),
 ];
 
-const SCOPE_METRICS: &[Field] = &[
-    one(1, "scope", Message(Name::Scope)),
-    many(2, "metrics", Message(Name::Metric)),
+const SCOPE_METRICS: &[FieldDescriptor] = &[
+    one(1, "scope", Message(MessageName::Scope)),
+    many(2, "metrics", Message(MessageName::Metric)),
     one(3, "schema_url", Text),
 ];
 
-const METRIC: &[Field] = &[
+const METRIC: &[FieldDescriptor] = &[
     one(1, "name", Text),
     one(2, "description", Text),
     one(3, "unit", Text),
-    either(5, "gauge", Message(Name::Gauge)),
-    either(7, "sum", Message(Name::Sum)),
-    either(9, "histogram", Message(Name::Histogram)),
+    either(5, "gauge", Message(MessageName::Gauge)),
+    either(7, "sum", Message(MessageName::Sum)),
+    either(9, "histogram", Message(MessageName::Histogram)),
     either(
         10,
         "exponential_histogram",
-        Message(Name::ExponentialHistogram),
+        Message(MessageName::ExponentialHistogram),
     ),
-    either(11, "summary", Message(Name::Summary)),
-    many(12, "metadata", Message(Name::KeyValue)),
+    either(11, "summary", Message(MessageName::Summary)),
+    many(12, "metadata", Message(MessageName::KeyValue)),
 ];
 
-const GAUGE: &[Field] = &[many(1, "data_points", Message(Name::NumberDataPoint))];
+const GAUGE: &[FieldDescriptor] = &[many(
+    1,
+    "data_points",
+    Message(MessageName::NumberDataPoint),
+)];
 
-const SUM: &[Field] = &[
-    many(1, "data_points", Message(Name::NumberDataPoint)),
+const SUM: &[FieldDescriptor] = &[
+    many(1, "data_points", Message(MessageName::NumberDataPoint)),
     one(2, "aggregation_temporality", TEMPORALITY),
     one(3, "is_monotonic", Bool),
 ];
 
-const HISTOGRAM: &[Field] = &[
-    many(1, "data_points", Message(Name::HistogramDataPoint)),
+const HISTOGRAM: &[FieldDescriptor] = &[
+    many(1, "data_points", Message(MessageName::HistogramDataPoint)),
     one(2, "aggregation_temporality", TEMPORALITY),
 ];
 
-const EXPONENTIAL_HISTOGRAM: &[Field] = &[
+const EXPONENTIAL_HISTOGRAM: &[FieldDescriptor] = &[
     many(
         1,
         "data_points",
-        Message(Name::ExponentialHistogramDataPoint),
+        Message(MessageName::ExponentialHistogramDataPoint),
     ),
     one(2, "aggregation_temporality", TEMPORALITY),
 ];
 
-const SUMMARY: &[Field] = &[many(1, "data_points", Message(Name::SummaryDataPoint))];
+const SUMMARY: &[FieldDescriptor] = &[many(
+    1,
+    "data_points",
+    Message(MessageName::SummaryDataPoint),
+)];
 
-const NUMBER_DATA_POINT: &[Field] = &[
+const NUMBER_DATA_POINT: &[FieldDescriptor] = &[
     one(2, "start_time_unix_nano", Fixed64),
     one(3, "time_unix_nano", Fixed64),
     either(4, "as_double", Double),
-    many(5, "exemplars", Message(Name::Exemplar)),
+    many(5, "exemplars", Message(MessageName::Exemplar)),
     either(6, "as_int", Sfixed64),
-    many(7, "attributes", Message(Name::KeyValue)),
+    many(7, "attributes", Message(MessageName::KeyValue)),
     one(8, "flags", Uint32),
 ];
 
-const HISTOGRAM_DATA_POINT: &[Field] = &[
+const HISTOGRAM_DATA_POINT: &[FieldDescriptor] = &[
     one(2, "start_time_unix_nano", Fixed64),
     one(3, "time_unix_nano", Fixed64),
     one(4, "count", Fixed64),
     maybe(5, "sum", Double),
     many(6, "bucket_counts", Fixed64),
     many(7, "explicit_bounds", Double),
-    many(8, "exemplars", Message(Name::Exemplar)),
-    many(9, "attributes", Message(Name::KeyValue)),
+    many(8, "exemplars", Message(MessageName::Exemplar)),
+    many(9, "attributes", Message(MessageName::KeyValue)),
     one(10, "flags", Uint32),
     maybe(11, "min", Double),
     maybe(12, "max", Double),
 ];
 
-const EXPONENTIAL_HISTOGRAM_DATA_POINT: &[Field] = &[
-    many(1, "attributes", Message(Name::KeyValue)),
+const EXPONENTIAL_HISTOGRAM_DATA_POINT: &[FieldDescriptor] = &[
+    many(1, "attributes", Message(MessageName::KeyValue)),
     one(2, "start_time_unix_nano", Fixed64),
     one(3, "time_unix_nano", Fixed64),
     one(4, "count", Fixed64),
     maybe(5, "sum", Double),
     one(6, "scale", Sint32),
     one(7, "zero_count", Fixed64),
-    one(8, "positive", Message(Name::Buckets)),
-    one(9, "negative", Message(Name::Buckets)),
+    one(8, "positive", Message(MessageName::Buckets)),
+    one(9, "negative", Message(MessageName::Buckets)),
     one(10, "flags", Uint32),
-    many(11, "exemplars", Message(Name::Exemplar)),
+    many(11, "exemplars", Message(MessageName::Exemplar)),
     maybe(12, "min", Double),
     maybe(13, "max", Double),
     one(14, "zero_threshold", Double),
 ];
 
-const BUCKETS: &[Field] = &[one(1, "offset", Sint32), many(2, "bucket_counts", Uint64)];
+const BUCKETS: &[FieldDescriptor] = &[one(1, "offset", Sint32), many(2, "bucket_counts", Uint64)];
 
-const SUMMARY_DATA_POINT: &[Field] = &[
+const SUMMARY_DATA_POINT: &[FieldDescriptor] = &[
     one(2, "start_time_unix_nano", Fixed64),
     one(3, "time_unix_nano", Fixed64),
     one(4, "count", Fixed64),
     one(5, "sum", Double),
-    many(6, "quantile_values", Message(Name::ValueAtQuantile)),
-    many(7, "attributes", Message(Name::KeyValue)),
+    many(6, "quantile_values", Message(MessageName::ValueAtQuantile)),
+    many(7, "attributes", Message(MessageName::KeyValue)),
     one(8, "flags", Uint32),
 ];
 
-const VALUE_AT_QUANTILE: &[Field] = &[one(1, "quantile", Double), one(2, "value", Double)];
+const VALUE_AT_QUANTILE: &[FieldDescriptor] =
+    &[one(1, "quantile", Double), one(2, "value", Double)];
 
-const EXEMPLAR: &[Field] = &[
+const EXEMPLAR: &[FieldDescriptor] = &[
     one(2, "time_unix_nano", Fixed64),
     either(3, "as_double", Double),
     one(4, "span_id", SPAN_ID),
     one(5, "trace_id", TRACE_ID),
     either(6, "as_int", Sfixed64),
-    many(7, "filtered_attributes", Message(Name::KeyValue)),
+    many(7, "filtered_attributes", Message(MessageName::KeyValue)),
 ];
 
-const TRACES_REQUEST: &[Field] = &[many(1, "resource_spans", Message(Name::ResourceSpans))];
+const TRACES_REQUEST: &[FieldDescriptor] = &[many(
+    1,
+    "resource_spans",
+    Message(MessageName::ResourceSpans),
+)];
 
-const RESOURCE_SPANS: &[Field] = &[
-    one(1, "resource", Message(Name::Resource)),
-    many(2, "scope_spans", Message(Name::ScopeSpans)),
+const RESOURCE_SPANS: &[FieldDescriptor] = &[
+    one(1, "resource", Message(MessageName::Resource)),
+    many(2, "scope_spans", Message(MessageName::ScopeSpans)),
     one(3, "schema_url", Text),
 ];
 
-const SCOPE_SPANS: &[Field] = &[
-    one(1, "scope", Message(Name::Scope)),
-    many(2, "spans", Message(Name::Span)),
+const SCOPE_SPANS: &[FieldDescriptor] = &[
+    one(1, "scope", Message(MessageName::Scope)),
+    many(2, "spans", Message(MessageName::Span)),
     one(3, "schema_url", Text),
 ];
 
-const SPAN: &[Field] = &[
+const SPAN: &[FieldDescriptor] = &[
     one(1, "trace_id", TRACE_ID),
     one(2, "span_id", SPAN_ID),
     one(3, "trace_state", Text),
@@ -262,132 +285,136 @@ const SPAN: &[Field] = &[
     one(6, "kind", SPAN_KIND),
     one(7, "start_time_unix_nano", Fixed64),
     one(8, "end_time_unix_nano", Fixed64),
-    many(9, "attributes", Message(Name::KeyValue)),
+    many(9, "attributes", Message(MessageName::KeyValue)),
     one(10, "dropped_attributes_count", Uint32),
-    many(11, "events", Message(Name::Event)),
+    many(11, "events", Message(MessageName::Event)),
     one(12, "dropped_events_count", Uint32),
-    many(13, "links", Message(Name::Link)),
+    many(13, "links", Message(MessageName::Link)),
     one(14, "dropped_links_count", Uint32),
-    one(15, "status", Message(Name::SpanStatus)),
+    one(15, "status", Message(MessageName::SpanStatus)),
     one(16, "flags", Fixed32),
 ];
 
-const EVENT: &[Field] = &[
+const EVENT: &[FieldDescriptor] = &[
     one(1, "time_unix_nano", Fixed64),
     one(2, "name", Text),
-    many(3, "attributes", Message(Name::KeyValue)),
+    many(3, "attributes", Message(MessageName::KeyValue)),
     one(4, "dropped_attributes_count", Uint32),
 ];
 
-const LINK: &[Field] = &[
+const LINK: &[FieldDescriptor] = &[
     one(1, "trace_id", TRACE_ID),
     one(2, "span_id", SPAN_ID),
     one(3, "trace_state", Text),
-    many(4, "attributes", Message(Name::KeyValue)),
+    many(4, "attributes", Message(MessageName::KeyValue)),
     one(5, "dropped_attributes_count", Uint32),
     one(6, "flags", Fixed32),
 ];
 
-const SPAN_STATUS: &[Field] = &[one(2, "message", Text), one(3, "code", STATUS_CODE)];
+const SPAN_STATUS: &[FieldDescriptor] = &[one(2, "message", Text), one(3, "code", STATUS_CODE)];
 
-const RESOURCE: &[Field] = &[
-    many(1, "attributes", Message(Name::KeyValue)),
+const RESOURCE: &[FieldDescriptor] = &[
+    many(1, "attributes", Message(MessageName::KeyValue)),
     one(2, "dropped_attributes_count", Uint32),
-    many(3, "entity_refs", Message(Name::EntityRef)),
+    many(3, "entity_refs", Message(MessageName::EntityRef)),
 ];
 
-const ENTITY_REF: &[Field] = &[
+const ENTITY_REF: &[FieldDescriptor] = &[
     one(1, "schema_url", Text),
     one(2, "type", Text),
     many(3, "id_keys", Text),
     many(4, "description_keys", Text),
 ];
 
-const SCOPE: &[Field] = &[
+const SCOPE: &[FieldDescriptor] = &[
     one(1, "name", Text),
     one(2, "version", Text),
-    many(3, "attributes", Message(Name::KeyValue)),
+    many(3, "attributes", Message(MessageName::KeyValue)),
     one(4, "dropped_attributes_count", Uint32),
 ];
 
-const KEY_VALUE: &[Field] = &[
+const KEY_VALUE: &[FieldDescriptor] = &[
     one(1, "key", Text),
-    one(2, "value", Message(Name::AnyValue)),
+    one(2, "value", Message(MessageName::AnyValue)),
     one(3, "key_strindex", Int32),
 ];
 
-const ANY_VALUE: &[Field] = &[
+const ANY_VALUE: &[FieldDescriptor] = &[
     either(1, "string_value", Text),
     either(2, "bool_value", Bool),
     either(3, "int_value", Int64),
     either(4, "double_value", Double),
-    either(5, "array_value", Message(Name::ArrayValue)),
-    either(6, "kvlist_value", Message(Name::KeyValueList)),
+    either(5, "array_value", Message(MessageName::ArrayValue)),
+    either(6, "kvlist_value", Message(MessageName::KeyValueList)),
     either(7, "bytes_value", Bytes),
     either(8, "string_value_strindex", Int32),
 ];
 
-const ARRAY_VALUE: &[Field] = &[many(1, "values", Message(Name::AnyValue))];
+const ARRAY_VALUE: &[FieldDescriptor] = &[many(1, "values", Message(MessageName::AnyValue))];
 
-const KEY_VALUE_LIST: &[Field] = &[many(1, "values", Message(Name::KeyValue))];
+const KEY_VALUE_LIST: &[FieldDescriptor] = &[many(1, "values", Message(MessageName::KeyValue))];
 
-const LOGS_RESPONSE: &[Field] = &[one(1, "partial_success", Message(Name::LogsPartialSuccess))];
+const LOGS_RESPONSE: &[FieldDescriptor] = &[one(
+    1,
+    "partial_success",
+    Message(MessageName::LogsPartialSuccess),
+)];
 
-const LOGS_PARTIAL_SUCCESS: &[Field] = &[
+const LOGS_PARTIAL_SUCCESS: &[FieldDescriptor] = &[
     one(1, "rejected_log_records", Int64),
     one(2, "error_message", Text),
 ];
 
-const METRICS_RESPONSE: &[Field] = &[one(
+const METRICS_RESPONSE: &[FieldDescriptor] = &[one(
     1,
     "partial_success",
-    Message(Name::MetricsPartialSuccess),
+    Message(MessageName::MetricsPartialSuccess),
 )];
 
-const METRICS_PARTIAL_SUCCESS: &[Field] = &[
+const METRICS_PARTIAL_SUCCESS: &[FieldDescriptor] = &[
     one(1, "rejected_data_points", Int64),
     one(2, "error_message", Text),
 ];
 
-const TRACES_RESPONSE: &[Field] = &[one(
+const TRACES_RESPONSE: &[FieldDescriptor] = &[one(
     1,
     "partial_success",
-    Message(Name::TracesPartialSuccess),
+    Message(MessageName::TracesPartialSuccess),
 )];
 
-const TRACES_PARTIAL_SUCCESS: &[Field] = &[
+const TRACES_PARTIAL_SUCCESS: &[FieldDescriptor] = &[
     one(1, "rejected_spans", Int64),
     one(2, "error_message", Text),
 ];
 
-const WRITE_REQUEST: &[Field] = &[
-    many(1, "timeseries", Message(Name::WriteSeries)),
-    many(3, "metadata", Message(Name::WriteMetadata)),
+const WRITE_REQUEST: &[FieldDescriptor] = &[
+    many(1, "timeseries", Message(MessageName::WriteSeries)),
+    many(3, "metadata", Message(MessageName::WriteMetadata)),
 ];
 
-const WRITE_SERIES: &[Field] = &[
-    many(1, "labels", Message(Name::WriteLabel)),
-    many(2, "samples", Message(Name::WriteSample)),
-    many(3, "exemplars", Message(Name::WriteExemplar)),
-    many(4, "histograms", Message(Name::NativeHistogram)),
+const WRITE_SERIES: &[FieldDescriptor] = &[
+    many(1, "labels", Message(MessageName::WriteLabel)),
+    many(2, "samples", Message(MessageName::WriteSample)),
+    many(3, "exemplars", Message(MessageName::WriteExemplar)),
+    many(4, "histograms", Message(MessageName::NativeHistogram)),
 ];
 
-const WRITE_LABEL: &[Field] = &[one(1, "name", Text), one(2, "value", Text)];
+const WRITE_LABEL: &[FieldDescriptor] = &[one(1, "name", Text), one(2, "value", Text)];
 
 /// The sample of both versions; 1.0 has no start timestamp.
-const WRITE_SAMPLE: &[Field] = &[
+const WRITE_SAMPLE: &[FieldDescriptor] = &[
     one(1, "value", Double),
     one(2, "timestamp", Int64),
     one(3, "start_timestamp", Int64),
 ];
 
-const WRITE_EXEMPLAR: &[Field] = &[
-    many(1, "labels", Message(Name::WriteLabel)),
+const WRITE_EXEMPLAR: &[FieldDescriptor] = &[
+    many(1, "labels", Message(MessageName::WriteLabel)),
     one(2, "value", Double),
     one(3, "timestamp", Int64),
 ];
 
-const WRITE_METADATA: &[Field] = &[
+const WRITE_METADATA: &[FieldDescriptor] = &[
     one(1, "type", UNNAMED),
     one(2, "metric_family_name", Text),
     one(4, "help", Text),
@@ -395,7 +422,7 @@ const WRITE_METADATA: &[Field] = &[
 ];
 
 /// The message has two oneofs. The second is listed as optional fields, which validates the same.
-const NATIVE_HISTOGRAM: &[Field] = &[
+const NATIVE_HISTOGRAM: &[FieldDescriptor] = &[
     either(1, "count_int", Uint64),
     either(2, "count_float", Double),
     one(3, "sum", Double),
@@ -403,10 +430,10 @@ const NATIVE_HISTOGRAM: &[Field] = &[
     one(5, "zero_threshold", Double),
     maybe(6, "zero_count_int", Uint64),
     maybe(7, "zero_count_float", Double),
-    many(8, "negative_spans", Message(Name::BucketSpan)),
+    many(8, "negative_spans", Message(MessageName::BucketSpan)),
     many(9, "negative_deltas", Sint64),
     many(10, "negative_counts", Double),
-    many(11, "positive_spans", Message(Name::BucketSpan)),
+    many(11, "positive_spans", Message(MessageName::BucketSpan)),
     many(12, "positive_deltas", Sint64),
     many(13, "positive_counts", Double),
     one(14, "reset_hint", UNNAMED),
@@ -415,28 +442,28 @@ const NATIVE_HISTOGRAM: &[Field] = &[
     one(17, "start_timestamp", Int64),
 ];
 
-const BUCKET_SPAN: &[Field] = &[one(1, "offset", Sint32), one(2, "length", Uint32)];
+const BUCKET_SPAN: &[FieldDescriptor] = &[one(1, "offset", Sint32), one(2, "length", Uint32)];
 
-const WRITE_REQUEST_V2: &[Field] = &[
+const WRITE_REQUEST_V2: &[FieldDescriptor] = &[
     many(4, "symbols", Text),
-    many(5, "timeseries", Message(Name::WriteSeriesV2)),
+    many(5, "timeseries", Message(MessageName::WriteSeriesV2)),
 ];
 
-const WRITE_SERIES_V2: &[Field] = &[
+const WRITE_SERIES_V2: &[FieldDescriptor] = &[
     many(1, "labels_refs", Uint32),
-    many(2, "samples", Message(Name::WriteSample)),
-    many(3, "histograms", Message(Name::NativeHistogram)),
-    many(4, "exemplars", Message(Name::WriteExemplarV2)),
-    one(5, "metadata", Message(Name::WriteMetadataV2)),
+    many(2, "samples", Message(MessageName::WriteSample)),
+    many(3, "histograms", Message(MessageName::NativeHistogram)),
+    many(4, "exemplars", Message(MessageName::WriteExemplarV2)),
+    one(5, "metadata", Message(MessageName::WriteMetadataV2)),
 ];
 
-const WRITE_EXEMPLAR_V2: &[Field] = &[
+const WRITE_EXEMPLAR_V2: &[FieldDescriptor] = &[
     many(1, "labels_refs", Uint32),
     one(2, "value", Double),
     one(3, "timestamp", Int64),
 ];
 
-const WRITE_METADATA_V2: &[Field] = &[
+const WRITE_METADATA_V2: &[FieldDescriptor] = &[
     one(1, "type", UNNAMED),
     one(3, "help_ref", Uint32),
     one(4, "unit_ref", Uint32),

@@ -14,11 +14,11 @@ use crate::otlp::{
 use crate::{Budget, arbitrary, check, merge};
 
 /// Flattens a request into single-item requests.
-trait Flat: Message + Default {
+trait Flattener: Message + Default {
     fn flat(self) -> Vec<Self>;
 }
 
-impl Flat for ExportTraceServiceRequest {
+impl Flattener for ExportTraceServiceRequest {
     fn flat(self) -> Vec<Self> {
         let mut items = Vec::new();
         for resource in self.resource_spans {
@@ -41,7 +41,7 @@ impl Flat for ExportTraceServiceRequest {
     }
 }
 
-impl Flat for ExportLogsServiceRequest {
+impl Flattener for ExportLogsServiceRequest {
     fn flat(self) -> Vec<Self> {
         let mut items = Vec::new();
         for resource in self.resource_logs {
@@ -61,7 +61,7 @@ impl Flat for ExportLogsServiceRequest {
     }
 }
 
-impl Flat for ExportMetricsServiceRequest {
+impl Flattener for ExportMetricsServiceRequest {
     fn flat(self) -> Vec<Self> {
         let mut items = Vec::new();
         for resource in self.resource_metrics {
@@ -116,7 +116,7 @@ fn single_points(data: Option<Data>) -> Vec<Data> {
 }
 
 /// Concatenates the items of all parts.
-fn items<R: Flat>(signal: Signal, parts: &[Part]) -> Result<Vec<R>, TestCaseError> {
+fn items<R: Flattener>(signal: Signal, parts: &[Part]) -> Result<Vec<R>, TestCaseError> {
     let mut items = Vec::new();
     for part in parts {
         let counts = check(signal, &part.body, &Budget::UNLIMITED);
@@ -129,7 +129,7 @@ fn items<R: Flat>(signal: Signal, parts: &[Part]) -> Result<Vec<R>, TestCaseErro
 }
 
 /// Splits by a key derived from the leaf's bytes and checks each part.
-fn by_key<R: Flat + PartialEq + Clone + Debug>(
+fn by_key<R: Flattener + PartialEq + Clone + Debug>(
     signal: Signal,
     request: &R,
     grain: Grain,
@@ -163,7 +163,7 @@ fn by_key<R: Flat + PartialEq + Clone + Debug>(
 }
 
 /// Splits by count and by size, which preserve the overall order.
-fn by_limit<R: Flat + PartialEq + Clone + Debug>(
+fn by_limit<R: Flattener + PartialEq + Clone + Debug>(
     signal: Signal,
     request: &R,
     items_max: u64,

@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 
 use super::point_value::{Discontinuity, PointValue};
-use super::{Converted, DELTA, ExpiringState, NO_VALUE, Outcome, UndoableState, convert, is_total};
+use super::{
+    Converted, DELTA, ExpiringState, NO_VALUE, PointOutcome, UndoableState, convert, is_total,
+};
 use crate::field::write_fixed64;
 use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric};
@@ -23,11 +25,11 @@ pub enum First {
 /// The cumulative value already sent for each series.
 #[derive(Debug, Default)]
 pub struct Deltas {
-    series: HashMap<Identity, Sent>,
+    series: HashMap<Identity, SentTotal>,
 }
 
 #[derive(Debug)]
-struct Sent {
+struct SentTotal {
     /// Time of the last point.
     time: u64,
     total: PointValue,
@@ -35,10 +37,10 @@ struct Sent {
 
 /// The deltas that a request carries, to be undone if it is not accepted.
 #[derive(Debug, Default)]
-pub struct Parts(Vec<Part>);
+pub struct SentDeltas(Vec<SentDelta>);
 
 #[derive(Debug)]
-struct Part {
+struct SentDelta {
     series: Identity,
     amount: PointValue,
     /// Times of the previous point and of this one.
@@ -56,11 +58,11 @@ impl ExpiringState for Deltas {
 }
 
 impl UndoableState for Deltas {
-    type Parts = Parts;
+    type Parts = SentDeltas;
 
     /// The deltas of a refused request are added to the next points.
-    fn take_back(&mut self, parts: Parts) {
-        for Part {
+    fn take_back(&mut self, parts: SentDeltas) {
+        for SentDelta {
             series,
             amount,
             times: (before, time),
@@ -84,8 +86,8 @@ impl Deltas {
         body: &[u8],
         first: First,
         chosen: impl Fn(Metric<'_>) -> bool,
-    ) -> (Converted, Parts) {
-        let mut parts = Parts::default();
+    ) -> (Converted, SentDeltas) {
+        let mut parts = SentDeltas::default();
         let chosen = |metric: Metric<'_>| is_total(metric) && chosen(metric);
         let converted = convert(body, Some(DELTA), chosen, |point, series| {
             self.point(point, series, first, &mut parts)
@@ -98,13 +100,13 @@ impl Deltas {
         point: DataPoint<'_>,
         mut series: Vec<u8>,
         first: First,
-        parts: &mut Parts,
-    ) -> Outcome {
+        parts: &mut SentDeltas,
+    ) -> PointOutcome {
         if point.flags() & NO_VALUE != 0 {
-            return Outcome::Dropped("no_value");
+            return PointOutcome::Dropped("no_value");
         }
         let Some(total) = PointValue::read(point).filter(|total| !total.is_nan()) else {
-            return Outcome::Kept;
+            return PointOutcome::Kept;
         };
         let (start, time) = (point.start_time_unix_nano(), point.time_unix_nano());
         // A new start time makes a new series.
@@ -119,17 +121,17 @@ impl Deltas {
                     First::Dropped => false,
                 };
                 if !counts {
-                    self.series.insert(series, Sent { time, total });
-                    return Outcome::Dropped("initial");
+                    self.series.insert(series, SentTotal { time, total });
+                    return PointOutcome::Dropped("initial");
                 }
                 (start, total.clone())
             }
-            Some(sent) if time < sent.time => return Outcome::Dropped("older"),
+            Some(sent) if time < sent.time => return PointOutcome::Dropped("older"),
             Some(sent) => match total.since(&sent.total) {
                 Ok(amount) => (sent.time, amount),
                 Err(why) => {
-                    self.series.insert(series, Sent { time, total });
-                    return Outcome::Dropped(match why {
+                    self.series.insert(series, SentTotal { time, total });
+                    return PointOutcome::Dropped(match why {
                         Discontinuity::Reset => "reset",
                         Discontinuity::Buckets => "bucket_mismatch",
                     });
@@ -137,12 +139,13 @@ impl Deltas {
             },
         };
         let changed = amount.write(point, before);
-        self.series.insert(series.clone(), Sent { time, total });
-        parts.0.push(Part {
+        self.series
+            .insert(series.clone(), SentTotal { time, total });
+        parts.0.push(SentDelta {
             series,
             amount,
             times: (before, time),
         });
-        Outcome::Changed(changed)
+        PointOutcome::Changed(changed)
     }
 }

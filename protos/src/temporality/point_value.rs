@@ -21,34 +21,34 @@ pub(super) enum Discontinuity {
 pub(super) enum PointValue {
     Int(i64),
     Double(f64),
-    Histogram(Histogram),
-    Exponential(Exponential),
+    Histogram(HistogramValue),
+    Exponential(ExponentialValue),
     Summary { count: u64, sum: f64 },
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Histogram {
+pub(super) struct HistogramValue {
     count: u64,
-    values: Values,
+    values: HistogramStats,
     /// The bounds as float bits.
     bounds: Vec<u64>,
     buckets: Vec<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Exponential {
+pub(super) struct ExponentialValue {
     count: u64,
-    values: Values,
+    values: HistogramStats,
     scale: i32,
     zeros: u64,
     zero_threshold: f64,
-    positive: Buckets,
-    negative: Buckets,
+    positive: BucketCounts,
+    negative: BucketCounts,
 }
 
 /// The optional sum, minimum and maximum of a histogram.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Values {
+struct HistogramStats {
     sum: Option<f64>,
     min: Option<f64>,
     max: Option<f64>,
@@ -56,7 +56,7 @@ struct Values {
 
 /// Bucket counts starting at `offset`, without leading or trailing zeros.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Buckets {
+struct BucketCounts {
     offset: i32,
     counts: Vec<u64>,
 }
@@ -76,20 +76,20 @@ impl PointValue {
                     });
                 values.last()
             }
-            MetricKind::Histogram => Some(Self::Histogram(Histogram {
+            MetricKind::Histogram => Some(Self::Histogram(HistogramValue {
                 count: field::fixed64(message, 4),
-                values: Values::read(message, [5, 11, 12]),
+                values: HistogramStats::read(message, [5, 11, 12]),
                 bounds: fixed64s(message, 7),
                 buckets: fixed64s(message, 6),
             })),
-            MetricKind::ExponentialHistogram => Some(Self::Exponential(Exponential {
+            MetricKind::ExponentialHistogram => Some(Self::Exponential(ExponentialValue {
                 count: field::fixed64(message, 4),
-                values: Values::read(message, [5, 12, 13]),
+                values: HistogramStats::read(message, [5, 12, 13]),
                 scale: decode_zigzag(field::varint(message, 6)),
                 zeros: field::fixed64(message, 7),
                 zero_threshold: f64::from_bits(field::fixed64(message, 14)),
-                positive: Buckets::read(message, 8),
-                negative: Buckets::read(message, 9),
+                positive: BucketCounts::read(message, 8),
+                negative: BucketCounts::read(message, 9),
             })),
             MetricKind::Summary => Some(Self::Summary {
                 count: field::fixed64(message, 4),
@@ -199,7 +199,7 @@ impl PointValue {
     }
 }
 
-impl Values {
+impl HistogramStats {
     /// Reads the sum, minimum and maximum from the given fields.
     fn read(message: &[u8], numbers: [u32; 3]) -> Self {
         let [sum, min, max] = numbers.map(|number| {
@@ -240,7 +240,7 @@ impl Values {
     }
 }
 
-impl Histogram {
+impl HistogramValue {
     fn since(&self, old: &Self) -> Result<Self, Discontinuity> {
         if !self.has_buckets_of(old) {
             return Err(Discontinuity::Buckets);
@@ -274,7 +274,7 @@ impl Histogram {
     }
 }
 
-impl Exponential {
+impl ExponentialValue {
     /// Returns `None` on a reset. Without one, the scale can only fall and the zero threshold only
     /// rise.
     fn since(&self, old: &Self) -> Option<Self> {
@@ -342,7 +342,7 @@ impl Exponential {
     }
 }
 
-impl Buckets {
+impl BucketCounts {
     fn read(message: &[u8], number: u32) -> Self {
         let message = field::bytes(message, number).unwrap_or_default();
         let buckets = Self {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use super::point_value::PointValue;
-use super::{Converted, ExpiringState, NO_VALUE, Outcome, convert, is_total};
+use super::{Converted, ExpiringState, NO_VALUE, PointOutcome, convert, is_total};
 use crate::field::write_fixed64;
 use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric, MetricKind};
@@ -62,19 +62,25 @@ impl Starts {
         })
     }
 
-    fn point(&mut self, point: DataPoint<'_>, series: Vec<u8>, begin: Begin, now: u64) -> Outcome {
+    fn point(
+        &mut self,
+        point: DataPoint<'_>,
+        series: Vec<u8>,
+        begin: Begin,
+        now: u64,
+    ) -> PointOutcome {
         let (start, time) = (point.start_time_unix_nano(), point.time_unix_nano());
         // A start time equal to the timestamp means unknown.
         if start != 0 && start != time {
-            return Outcome::Kept;
+            return PointOutcome::Kept;
         }
         if point.flags() & NO_VALUE != 0 {
             let known = self.series.get(series.as_slice());
             let known = known.filter(|known| known.start < time);
-            return known.map_or(Outcome::Kept, |known| started(point, known.start));
+            return known.map_or(PointOutcome::Kept, |known| started(point, known.start));
         }
         let Some(total) = PointValue::read(point).filter(|total| !total.is_nan()) else {
-            return Outcome::Kept;
+            return PointOutcome::Kept;
         };
         match self.series.entry(series.into()) {
             Entry::Occupied(place) => {
@@ -115,25 +121,25 @@ impl SeriesStart {
         self.time = time;
     }
 
-    fn outcome(&self, point: DataPoint<'_>, total: &PointValue, time: u64) -> Outcome {
+    fn outcome(&self, point: DataPoint<'_>, total: &PointValue, time: u64) -> PointOutcome {
         match &self.first {
             // This may be a retry of the first point.
-            Some(_) if time <= self.start => Outcome::Dropped("initial"),
+            Some(_) if time <= self.start => PointOutcome::Dropped("initial"),
             Some(first) => match total.since(first) {
-                Ok(amount) => Outcome::Changed(amount.write(point, self.start)),
-                Err(_) => Outcome::Dropped("reset"),
+                Ok(amount) => PointOutcome::Changed(amount.write(point, self.start)),
+                Err(_) => PointOutcome::Dropped("reset"),
             },
-            None if time < self.start => Outcome::Kept,
+            None if time < self.start => PointOutcome::Kept,
             None => started(point, self.start),
         }
     }
 }
 
 /// Returns the point with a new start time.
-fn started(point: DataPoint<'_>, start: u64) -> Outcome {
+fn started(point: DataPoint<'_>, start: u64) -> PointOutcome {
     const START: u32 = 2;
     let rest = point.fields().filter(|field| field.number != START);
     let mut out: Vec<u8> = rest.flat_map(|field| field.raw).copied().collect();
     write_fixed64(&mut out, START, start);
-    Outcome::Changed(out)
+    PointOutcome::Changed(out)
 }

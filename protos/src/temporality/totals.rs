@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::point_value::PointValue;
 use super::{
-    CUMULATIVE, Converted, DELTA, ExpiringState, NO_VALUE, Outcome, UndoableState, convert,
+    CUMULATIVE, Converted, DELTA, ExpiringState, NO_VALUE, PointOutcome, UndoableState, convert,
 };
 use crate::field::{Fields, write_fixed64};
 use crate::latest::Identity;
@@ -22,11 +22,11 @@ const STEP: u64 = 1_000_000;
 /// The running total of each series.
 #[derive(Debug, Default)]
 pub struct Totals {
-    series: HashMap<Identity, Series>,
+    series: HashMap<Identity, SeriesTotal>,
 }
 
 #[derive(Debug)]
-struct Series {
+struct SeriesTotal {
     /// The start time.
     start: u64,
     total: PointValue,
@@ -44,10 +44,10 @@ struct Series {
 
 /// The deltas that a request added, to be undone if it is refused.
 #[derive(Debug, Default)]
-pub struct AppliedDeltas(Vec<Part>);
+pub struct AppliedDeltas(Vec<AppliedDelta>);
 
 #[derive(Debug)]
-struct Part {
+struct AppliedDelta {
     series: Identity,
     amount: PointValue,
     hash: u64,
@@ -101,16 +101,16 @@ impl Totals {
         series: Vec<u8>,
         (series_max, now): (usize, u64),
         applied: &mut AppliedDeltas,
-    ) -> Outcome {
+    ) -> PointOutcome {
         let amount = PointValue::read(point).filter(|amount| !amount.is_nan());
         let Some(amount) = amount.filter(|_| point.flags() & NO_VALUE == 0) else {
-            return Outcome::Dropped("no_value");
+            return PointOutcome::Dropped("no_value");
         };
         let has_room = self.series.len() < series_max;
         let id: Identity = series.into();
         let (series, is_new) = match self.series.entry(id.clone()) {
-            Entry::Vacant(_) if !has_room => return Outcome::Dropped("too_many_series"),
-            Entry::Vacant(place) => (place.insert(Series::new(point, &amount)), true),
+            Entry::Vacant(_) if !has_room => return PointOutcome::Dropped("too_many_series"),
+            Entry::Vacant(place) => (place.insert(SeriesTotal::new(point, &amount)), true),
             Entry::Occupied(place) => (place.into_mut(), false),
         };
         series.seen = now;
@@ -118,17 +118,17 @@ impl Totals {
         if is_interval(point) && series.known.contains(&hash) {
             // A retry after a lost acknowledgement.
             return if point.time_unix_nano() == series.latest {
-                Outcome::Changed(series.write(point, series.sent))
+                PointOutcome::Changed(series.write(point, series.sent))
             } else {
-                Outcome::Dropped("repeated")
+                PointOutcome::Dropped("repeated")
             };
         }
         if !is_new && !series.add(point, &amount) {
-            return Outcome::Dropped("bucket_mismatch");
+            return PointOutcome::Dropped("bucket_mismatch");
         }
         let before = series.sent;
         let outcome = series.send(point, hash, now);
-        applied.0.push(Part {
+        applied.0.push(AppliedDelta {
             series: id,
             amount,
             hash,
@@ -150,7 +150,7 @@ fn hash(point: DataPoint<'_>) -> u64 {
     hasher.finish()
 }
 
-impl Series {
+impl SeriesTotal {
     fn new(point: DataPoint<'_>, amount: &PointValue) -> Self {
         Self {
             start: point.start_time_unix_nano(),
@@ -184,7 +184,7 @@ impl Series {
     }
 
     /// Returns the total that replaces an added point.
-    fn send(&mut self, point: DataPoint<'_>, hash: u64, now: u64) -> Outcome {
+    fn send(&mut self, point: DataPoint<'_>, hash: u64, now: u64) -> PointOutcome {
         if self.known.len() == KNOWN {
             self.known.remove(0);
         }
@@ -198,11 +198,11 @@ impl Series {
             let next = self.sent.saturating_add(STEP);
             if next > now {
                 // No timestamp is left before `now`. The next total includes this delta.
-                return Outcome::Dropped("late");
+                return PointOutcome::Dropped("late");
             }
             self.sent = next;
         }
-        Outcome::Changed(self.write(point, self.sent))
+        PointOutcome::Changed(self.write(point, self.sent))
     }
 
     /// Returns the part of a delta that is not already in the total.
@@ -219,7 +219,7 @@ impl Series {
         (!is_in_total).then(|| amount.clone())
     }
 
-    fn refuse(&mut self, part: Part) {
+    fn refuse(&mut self, part: AppliedDelta) {
         self.refused = match &self.refused {
             None => Some(part.amount),
             Some(refused) => refused.with(&part.amount).or(Some(part.amount)),

@@ -4,9 +4,9 @@ use std::{borrow::Cow, net::IpAddr};
 
 use opentelemetry_proto::tonic::{common::v1::any_value::Value, trace::v1::span::SpanKind};
 
-use super::{Endpoint, ZipkinSpan, v1::V1Span};
+use super::{ZipkinEndpoint, ZipkinSpan, v1::V1Span};
 use crate::{
-    json::{Parser, Problem},
+    json::{JsonParser, Problem},
     translate::{AttributeMap, ElementCounter, FormatError},
 };
 
@@ -33,11 +33,11 @@ pub(super) fn v1(
 fn each_span<S>(
     body: &[u8],
     elements: &mut ElementCounter,
-    parse: fn(&mut Parser<'_>, &mut ElementCounter) -> Result<S>,
+    parse: fn(&mut JsonParser<'_>, &mut ElementCounter) -> Result<S>,
     mut handle: impl FnMut(Result<S>) -> Result<()>,
 ) -> Result<()> {
     let text = String::from_utf8_lossy(body);
-    let mut parser = Parser::new(text.as_bytes())?;
+    let mut parser = JsonParser::new(text.as_bytes())?;
     list(&mut parser, |parser| {
         let start = parser.clone();
         elements.release();
@@ -53,8 +53,8 @@ fn each_span<S>(
 }
 
 fn list(
-    parser: &mut Parser<'_>,
-    mut take: impl FnMut(&mut Parser<'_>) -> Result<()>,
+    parser: &mut JsonParser<'_>,
+    mut take: impl FnMut(&mut JsonParser<'_>) -> Result<()>,
 ) -> Result<()> {
     if parser.null()? {
         return Ok(());
@@ -70,8 +70,8 @@ fn list(
 
 /// Reads an object, skipping null members. `take` returns whether it consumed the value.
 fn object<'a>(
-    parser: &mut Parser<'a>,
-    mut take: impl FnMut(&mut Parser<'a>, &str) -> Result<bool>,
+    parser: &mut JsonParser<'a>,
+    mut take: impl FnMut(&mut JsonParser<'a>, &str) -> Result<bool>,
 ) -> Result<()> {
     if parser.null()? {
         return Ok(());
@@ -88,7 +88,7 @@ fn object<'a>(
 }
 
 /// Reads a string, number or boolean as a string.
-fn text<'a>(parser: &mut Parser<'a>) -> Result<Cow<'a, str>> {
+fn text<'a>(parser: &mut JsonParser<'a>) -> Result<Cow<'a, str>> {
     if parser.peek() == Some(b'"') {
         return Ok(parser.string()?);
     }
@@ -104,7 +104,7 @@ fn text<'a>(parser: &mut Parser<'a>) -> Result<Cow<'a, str>> {
     clippy::cast_sign_loss,
     reason = "float casts saturate"
 )]
-fn number(parser: &mut Parser<'_>) -> Result<u64> {
+fn number(parser: &mut JsonParser<'_>) -> Result<u64> {
     let text = text(parser)?;
     let number = text
         .parse()
@@ -123,7 +123,7 @@ pub(super) fn id(text: &str, bytes: usize) -> Option<Vec<u8>> {
     Some(number.to_be_bytes()[16 - bytes..].to_vec())
 }
 
-fn read_id(parser: &mut Parser<'_>, bytes: usize) -> Result<Vec<u8>> {
+fn read_id(parser: &mut JsonParser<'_>, bytes: usize) -> Result<Vec<u8>> {
     parser.peek();
     let wrong = parser.error(Problem::Hex);
     let text = parser.string()?;
@@ -135,7 +135,7 @@ fn read_id(parser: &mut Parser<'_>, bytes: usize) -> Result<Vec<u8>> {
     }
 }
 
-fn span(parser: &mut Parser<'_>, elements: &mut ElementCounter) -> Result<ZipkinSpan> {
+fn span(parser: &mut JsonParser<'_>, elements: &mut ElementCounter) -> Result<ZipkinSpan> {
     elements.count()?;
     let mut span = ZipkinSpan::default();
     object(parser, |parser, key| {
@@ -177,8 +177,8 @@ fn kind(name: &str) -> SpanKind {
     }
 }
 
-fn endpoint(parser: &mut Parser<'_>) -> Result<Endpoint> {
-    let mut endpoint = Endpoint::default();
+fn endpoint(parser: &mut JsonParser<'_>) -> Result<ZipkinEndpoint> {
+    let mut endpoint = ZipkinEndpoint::default();
     object(parser, |parser, key| {
         match key {
             "serviceName" => endpoint.service = text(parser)?.into_owned(),
@@ -193,13 +193,13 @@ fn endpoint(parser: &mut Parser<'_>) -> Result<Endpoint> {
     Ok(endpoint)
 }
 
-fn address(parser: &mut Parser<'_>) -> Result<Option<IpAddr>> {
+fn address(parser: &mut JsonParser<'_>) -> Result<Option<IpAddr>> {
     Ok(text(parser)?.parse().ok())
 }
 
 /// Reads an annotation's time, value and endpoint.
-fn annotation(parser: &mut Parser<'_>) -> Result<(u64, String, Endpoint)> {
-    let (mut time, mut value, mut host) = (0, String::new(), Endpoint::default());
+fn annotation(parser: &mut JsonParser<'_>) -> Result<(u64, String, ZipkinEndpoint)> {
+    let (mut time, mut value, mut host) = (0, String::new(), ZipkinEndpoint::default());
     object(parser, |parser, key| {
         match key {
             "timestamp" => time = number(parser)?,
@@ -212,7 +212,7 @@ fn annotation(parser: &mut Parser<'_>) -> Result<(u64, String, Endpoint)> {
     Ok((time, value, host))
 }
 
-fn v1_span(parser: &mut Parser<'_>, elements: &mut ElementCounter) -> Result<V1Span> {
+fn v1_span(parser: &mut JsonParser<'_>, elements: &mut ElementCounter) -> Result<V1Span> {
     elements.count()?;
     let mut span = V1Span::default();
     object(parser, |parser, key| {
@@ -240,8 +240,8 @@ fn v1_span(parser: &mut Parser<'_>, elements: &mut ElementCounter) -> Result<V1S
     Ok(span)
 }
 
-fn tag(parser: &mut Parser<'_>) -> Result<(String, Value, Endpoint)> {
-    let (mut name, mut value, mut host) = (String::new(), String::new(), Endpoint::default());
+fn tag(parser: &mut JsonParser<'_>) -> Result<(String, Value, ZipkinEndpoint)> {
+    let (mut name, mut value, mut host) = (String::new(), String::new(), ZipkinEndpoint::default());
     object(parser, |parser, key| {
         match key {
             "key" => name = text(parser)?.into_owned(),
@@ -256,7 +256,7 @@ fn tag(parser: &mut Parser<'_>) -> Result<(String, Value, Endpoint)> {
 
 /// Parses an object's scalar members. Returns `None` if it is not valid JSON.
 pub(super) fn attributes(json: &str) -> Option<AttributeMap> {
-    let mut parser = Parser::new(json.as_bytes()).ok()?;
+    let mut parser = JsonParser::new(json.as_bytes()).ok()?;
     let mut pairs = Vec::new();
     let read = object(&mut parser, |parser, key| {
         let value = match parser.peek() {

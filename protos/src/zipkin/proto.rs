@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 
-use super::{Endpoint, ZipkinSpan};
+use super::{ZipkinEndpoint, ZipkinSpan};
 use crate::{
     Fields, Value,
     translate::{ElementCounter, FormatError},
@@ -74,8 +74,8 @@ fn span(message: &[u8], elements: &mut ElementCounter) -> Result<ZipkinSpan> {
     Ok(span)
 }
 
-fn endpoint(message: &[u8]) -> Endpoint {
-    let mut endpoint = Endpoint::default();
+fn endpoint(message: &[u8]) -> ZipkinEndpoint {
+    let mut endpoint = ZipkinEndpoint::default();
     for field in Fields::new(message) {
         match (field.number, field.value) {
             (1, Value::Bytes(name)) => endpoint.service = text(name),

@@ -12,9 +12,9 @@ use opentelemetry_proto::tonic::{
     },
 };
 
-use super::{Endpoint, NO_START, Options, nanoseconds, typed};
+use super::{NO_START, Options, ZipkinEndpoint, nanoseconds, typed};
 use crate::{
-    thrift::{Kind, Protocol, Reader},
+    thrift::{Protocol, ThriftReader, ThriftType},
     translate::{
         AttributeMap, ERROR, ElementCounter, FormatError, OK, RequestBuilder, status_of_http,
     },
@@ -35,8 +35,8 @@ pub(super) struct V1Span {
     pub(super) name: String,
     pub(super) timestamp: u64,
     pub(super) duration: u64,
-    pub(super) annotations: Vec<(u64, String, Endpoint)>,
-    pub(super) tags: Vec<(String, Value, Endpoint)>,
+    pub(super) annotations: Vec<(u64, String, ZipkinEndpoint)>,
+    pub(super) tags: Vec<(String, Value, ZipkinEndpoint)>,
 }
 
 fn kind(annotation: &str) -> Option<SpanKind> {
@@ -123,8 +123,8 @@ impl V1Span {
 
     /// Returns the span's endpoint from its core annotations, or else its tags, or else its local
     /// component.
-    fn endpoint(&self) -> Endpoint {
-        let is_named = |endpoint: &Endpoint| !endpoint.service.is_empty();
+    fn endpoint(&self) -> ZipkinEndpoint {
+        let is_named = |endpoint: &ZipkinEndpoint| !endpoint.service.is_empty();
         let annotations = self.annotations.iter();
         let mut ends = annotations.filter(|(_, value, end)| kind(value).is_some() && is_named(end));
         if let Some((_, _, endpoint)) = ends.next() {
@@ -142,16 +142,16 @@ impl V1Span {
                 _ => None,
             }
         };
-        Endpoint {
+        ZipkinEndpoint {
             service: by_tag
                 .or_else(component)
                 .unwrap_or_else(|| UNKNOWN_SERVICE.to_owned()),
-            ..Endpoint::default()
+            ..ZipkinEndpoint::default()
         }
     }
 }
 
-fn resource(endpoint: &Endpoint) -> Resource {
+fn resource(endpoint: &ZipkinEndpoint) -> Resource {
     let mut attributes = AttributeMap::default();
     attributes.put_text("service.name", &*endpoint.service);
     for (name, address) in [("ipv4", endpoint.ipv4), ("ipv6", endpoint.ipv6)] {
@@ -210,35 +210,38 @@ pub(super) fn thrift(
     elements: &mut ElementCounter,
     mut take: impl FnMut(V1Span) -> Result<(), FormatError>,
 ) -> Result<(), FormatError> {
-    Reader::new(Protocol::Binary, body).structs(|reader| {
+    ThriftReader::new(Protocol::Binary, body).structs(|reader| {
         elements.release();
         take(span(reader, elements)?)
     })
 }
 
-fn span(reader: &mut Reader<'_>, elements: &mut ElementCounter) -> Result<V1Span, FormatError> {
+fn span(
+    reader: &mut ThriftReader<'_>,
+    elements: &mut ElementCounter,
+) -> Result<V1Span, FormatError> {
     elements.count()?;
     let mut span = V1Span::default();
     let mut trace_id = [0; 2];
     reader.fields(|reader, number, kind| {
         match (number, kind) {
-            (1, Kind::I64) => trace_id[1] = reader.integer(kind)?,
-            (3, Kind::Bytes) => span.name = reader.text()?,
-            (4, Kind::I64) => span.id = reader.integer(kind)?.to_be_bytes().to_vec(),
-            (5, Kind::I64) => span.parent_id = reader.integer(kind)?.to_be_bytes().to_vec(),
-            (6, Kind::List) => reader.structs(|reader| {
+            (1, ThriftType::I64) => trace_id[1] = reader.integer(kind)?,
+            (3, ThriftType::Bytes) => span.name = reader.text()?,
+            (4, ThriftType::I64) => span.id = reader.integer(kind)?.to_be_bytes().to_vec(),
+            (5, ThriftType::I64) => span.parent_id = reader.integer(kind)?.to_be_bytes().to_vec(),
+            (6, ThriftType::List) => reader.structs(|reader| {
                 elements.count()?;
                 span.annotations.push(annotation(reader)?);
                 Ok(())
             })?,
-            (8, Kind::List) => reader.structs(|reader| {
+            (8, ThriftType::List) => reader.structs(|reader| {
                 elements.count()?;
                 span.tags.push(tag(reader)?);
                 Ok(())
             })?,
-            (10, Kind::I64) => span.timestamp = microseconds(reader.integer(kind)?),
-            (11, Kind::I64) => span.duration = microseconds(reader.integer(kind)?),
-            (12, Kind::I64) => trace_id[0] = reader.integer(kind)?,
+            (10, ThriftType::I64) => span.timestamp = microseconds(reader.integer(kind)?),
+            (11, ThriftType::I64) => span.duration = microseconds(reader.integer(kind)?),
+            (12, ThriftType::I64) => trace_id[0] = reader.integer(kind)?,
             _ => return Ok(false),
         }
         Ok(true)
@@ -251,13 +254,13 @@ fn microseconds(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }
 
-fn annotation(reader: &mut Reader<'_>) -> Result<(u64, String, Endpoint), FormatError> {
-    let (mut time, mut value, mut host) = (0, String::new(), Endpoint::default());
+fn annotation(reader: &mut ThriftReader<'_>) -> Result<(u64, String, ZipkinEndpoint), FormatError> {
+    let (mut time, mut value, mut host) = (0, String::new(), ZipkinEndpoint::default());
     reader.fields(|reader, number, kind| {
         match (number, kind) {
-            (1, Kind::I64) => time = microseconds(reader.integer(kind)?),
-            (2, Kind::Bytes) => value = reader.text()?,
-            (3, Kind::Struct) => host = endpoint(reader)?,
+            (1, ThriftType::I64) => time = microseconds(reader.integer(kind)?),
+            (2, ThriftType::Bytes) => value = reader.text()?,
+            (3, ThriftType::Struct) => host = endpoint(reader)?,
             _ => return Ok(false),
         }
         Ok(true)
@@ -265,23 +268,23 @@ fn annotation(reader: &mut Reader<'_>) -> Result<(u64, String, Endpoint), Format
     Ok((time, value, host))
 }
 
-fn endpoint(reader: &mut Reader<'_>) -> Result<Endpoint, FormatError> {
-    let mut endpoint = Endpoint::default();
+fn endpoint(reader: &mut ThriftReader<'_>) -> Result<ZipkinEndpoint, FormatError> {
+    let mut endpoint = ZipkinEndpoint::default();
     reader.fields(|reader, number, kind| {
         match (number, kind) {
-            (1, Kind::I32) => {
+            (1, ThriftType::I32) => {
                 let bits = reader.integer(kind)?.to_be_bytes();
                 let [.., a, b, c, d] = bits;
                 let address = Ipv4Addr::new(a, b, c, d);
                 endpoint.ipv4 = (!address.is_unspecified()).then_some(address.into());
             }
             // Ports above 32767 are encoded as negative numbers.
-            (2, Kind::I16) => {
+            (2, ThriftType::I16) => {
                 let [.., high, low] = reader.integer(kind)?.to_be_bytes();
                 endpoint.port = u16::from_be_bytes([high, low]);
             }
-            (3, Kind::Bytes) => endpoint.service = reader.text()?,
-            (4, Kind::Bytes) => {
+            (3, ThriftType::Bytes) => endpoint.service = reader.text()?,
+            (4, ThriftType::Bytes) => {
                 let bytes = <[u8; 16]>::try_from(reader.bytes()?);
                 endpoint.ipv6 = bytes.ok().map(IpAddr::from);
             }
@@ -292,15 +295,15 @@ fn endpoint(reader: &mut Reader<'_>) -> Result<Endpoint, FormatError> {
     Ok(endpoint)
 }
 
-fn tag(reader: &mut Reader<'_>) -> Result<(String, Value, Endpoint), FormatError> {
+fn tag(reader: &mut ThriftReader<'_>) -> Result<(String, Value, ZipkinEndpoint), FormatError> {
     let (mut key, mut value, mut type_of) = (String::new(), &[][..], 0);
-    let mut host = Endpoint::default();
+    let mut host = ZipkinEndpoint::default();
     reader.fields(|reader, number, kind| {
         match (number, kind) {
-            (1, Kind::Bytes) => key = reader.text()?,
-            (2, Kind::Bytes) => value = reader.bytes()?,
-            (3, Kind::I32) => type_of = reader.integer(kind)?,
-            (4, Kind::Struct) => host = endpoint(reader)?,
+            (1, ThriftType::Bytes) => key = reader.text()?,
+            (2, ThriftType::Bytes) => value = reader.bytes()?,
+            (3, ThriftType::I32) => type_of = reader.integer(kind)?,
+            (4, ThriftType::Struct) => host = endpoint(reader)?,
             _ => return Ok(false),
         }
         Ok(true)

@@ -6,8 +6,8 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::sleep;
 
 use crate::{
-    network::Network,
-    nodes::{CONVERGE_WITHIN, Nodes, address, join},
+    network::SimulatedNetwork,
+    nodes::{CONVERGE_WITHIN, SimulatedNodes, address, join},
     size_from_env,
 };
 
@@ -25,9 +25,9 @@ async fn members_converge_after_random_faults() {
 
 async fn run_faults(seed: u64) -> Duration {
     let mut random = StdRng::seed_from_u64(seed);
-    let network = Network::new(seed);
+    let network = SimulatedNetwork::new(seed);
     let size = random.random_range(3..8);
-    let mut nodes = Nodes::start(&network, size).await;
+    let mut nodes = SimulatedNodes::start(&network, size).await;
     let mut slowest = nodes.converge("the start").await;
     for fault in 1..=FAULTS_PER_SEED {
         let kind = random.random_range(0..6);
@@ -83,8 +83,8 @@ async fn run_faults(seed: u64) -> Duration {
 /// The partition outlasts chitchat's memory of dead members, so only the seeds can heal it.
 #[tokio::test(start_paused = true)]
 async fn minority_is_detected_and_a_long_partition_heals() {
-    let network = Network::new(1);
-    let nodes = Nodes::start(&network, 5).await;
+    let network = SimulatedNetwork::new(1);
+    let nodes = SimulatedNodes::start(&network, 5).await;
     nodes.converge("the start").await;
     let addresses: Vec<SocketAddr> = nodes.addresses();
     let (few, many) = addresses.split_at(2);
@@ -103,8 +103,8 @@ async fn minority_is_detected_and_a_long_partition_heals() {
 
 #[tokio::test(start_paused = true)]
 async fn short_outage_removes_no_member() {
-    let network = Network::new(1);
-    let nodes = Nodes::start(&network, 5).await;
+    let network = SimulatedNetwork::new(1);
+    let nodes = SimulatedNodes::start(&network, 5).await;
     nodes.converge("the start").await;
     nodes.assert_stable(CONVERGE_WITHIN).await;
     network.with(|links| links.loss = 1.0);
@@ -115,7 +115,7 @@ async fn short_outage_removes_no_member() {
 
 #[tokio::test(start_paused = true)]
 async fn stalled_process_does_not_consider_its_peers_dead() {
-    let nodes = Nodes::start(&Network::new(1), 5).await;
+    let nodes = SimulatedNodes::start(&SimulatedNetwork::new(1), 5).await;
     nodes.converge("the start").await;
     // No task runs while the clock jumps.
     tokio::time::advance(Duration::from_secs(30)).await;
@@ -125,8 +125,8 @@ async fn stalled_process_does_not_consider_its_peers_dead() {
 /// DNS may return no address at first, or one on which nothing listens.
 #[tokio::test(start_paused = true)]
 async fn isolated_member_joins_through_a_later_address() {
-    let network = Network::new(1);
-    let mut nodes = Nodes::start(&network, 2).await;
+    let network = SimulatedNetwork::new(1);
+    let mut nodes = SimulatedNodes::start(&network, 2).await;
     nodes.converge("the start").await;
     for (number, seeds) in [(2, vec![]), (3, vec![address(500)])] {
         let cluster = join(&network, number, address(number), seeds).await;

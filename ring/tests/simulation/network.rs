@@ -21,9 +21,9 @@ const OVERHEAD_BYTES: usize = 55;
 const DELAY_MAX: Duration = Duration::from_millis(30);
 
 #[derive(Clone)]
-pub(crate) struct Network(Arc<Mutex<Links>>);
+pub(crate) struct SimulatedNetwork(Arc<Mutex<LinkTable>>);
 
-pub(crate) struct Links {
+pub(crate) struct LinkTable {
     inboxes: HashMap<SocketAddr, mpsc::UnboundedSender<Packet>>,
     /// Source and destination pairs between which nothing is delivered.
     blocked: HashSet<(SocketAddr, SocketAddr)>,
@@ -48,20 +48,20 @@ pub(crate) struct Packet {
 }
 
 /// A bound address that sends and receives bytes.
-pub(crate) struct Endpoint {
-    network: Network,
+pub(crate) struct SimulatedEndpoint {
+    network: SimulatedNetwork,
     address: SocketAddr,
     inbox: mpsc::UnboundedReceiver<Packet>,
 }
 
 struct SimulatedSocket {
-    endpoint: Endpoint,
+    endpoint: SimulatedEndpoint,
     codec: MessageCodec,
 }
 
-impl Network {
+impl SimulatedNetwork {
     pub(crate) fn new(seed: u64) -> Self {
-        let links = Links {
+        let links = LinkTable {
             inboxes: HashMap::new(),
             blocked: HashSet::new(),
             loss: 0.0,
@@ -75,14 +75,14 @@ impl Network {
         Self(Arc::new(Mutex::new(links)))
     }
 
-    pub(crate) fn with<T>(&self, action: impl FnOnce(&mut Links) -> T) -> T {
+    pub(crate) fn with<T>(&self, action: impl FnOnce(&mut LinkTable) -> T) -> T {
         action(&mut self.0.lock().unwrap())
     }
 
-    pub(crate) fn bind(&self, address: SocketAddr) -> Endpoint {
+    pub(crate) fn bind(&self, address: SocketAddr) -> SimulatedEndpoint {
         let (sender, inbox) = mpsc::unbounded_channel();
         self.with(|links| links.inboxes.insert(address, sender));
-        Endpoint {
+        SimulatedEndpoint {
             network: self.clone(),
             address,
             inbox,
@@ -107,7 +107,7 @@ impl Network {
     }
 }
 
-impl Endpoint {
+impl SimulatedEndpoint {
     pub(crate) fn send(&self, to: SocketAddr, message: EncodedMessage) {
         let EncodedMessage { bytes, is_legacy } = message;
         let frames = bytes
@@ -149,7 +149,7 @@ impl Endpoint {
 }
 
 #[async_trait]
-impl Transport for Network {
+impl Transport for SimulatedNetwork {
     async fn open(&self, address: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         Ok(Box::new(SimulatedSocket {
             endpoint: self.bind(address),

@@ -5,22 +5,22 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use ring::{Cluster, Options, State, Transport, View};
 use tokio::time::{Instant, sleep};
 
-use crate::network::Network;
+use crate::network::SimulatedNetwork;
 
 /// Simulated time within which members must detect a fault, or converge after it has ended.
 pub(crate) const CONVERGE_WITHIN: Duration = Duration::from_secs(10);
 
 pub(crate) const CLUSTER: &str = "simulated";
 
-pub(crate) struct Nodes {
-    network: Network,
+pub(crate) struct SimulatedNodes {
+    network: SimulatedNetwork,
     /// The running members and their addresses, by number.
     pub(crate) members: BTreeMap<u16, (SocketAddr, Cluster)>,
 }
 
-impl Nodes {
+impl SimulatedNodes {
     /// Starts `size` members at once.
-    pub(crate) async fn start(network: &Network, size: u16) -> Self {
+    pub(crate) async fn start(network: &SimulatedNetwork, size: u16) -> Self {
         let mut nodes = Self {
             network: network.clone(),
             members: BTreeMap::new(),

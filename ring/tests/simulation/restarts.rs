@@ -15,8 +15,8 @@ use ring::{Pins, RingKey, Socket, Transport};
 use tokio::time::sleep;
 
 use crate::{
-    network::Network,
-    nodes::{CONVERGE_WITHIN, Nodes, address, join, name},
+    network::SimulatedNetwork,
+    nodes::{CONVERGE_WITHIN, SimulatedNodes, address, join, name},
     size_from_env,
     upgrade::start_chitchat,
 };
@@ -24,7 +24,7 @@ use crate::{
 /// Peers keep relaying the heartbeats of the killed process for a moment.
 #[tokio::test(start_paused = true)]
 async fn immediate_restart_is_not_a_name_conflict() {
-    let mut nodes = Nodes::start(&Network::new(1), 7).await;
+    let mut nodes = SimulatedNodes::start(&SimulatedNetwork::new(1), 7).await;
     nodes.converge("the start").await;
     for offset in [0, 100] {
         for number in 0..7 {
@@ -39,9 +39,9 @@ async fn immediate_restart_is_not_a_name_conflict() {
 #[tokio::test(start_paused = true)]
 async fn restart_outranks_a_generation_from_the_future() {
     const FUTURE: u64 = u64::MAX / 2;
-    let network = Network::new(1);
-    let mut nodes = Nodes::start(&network, 2).await;
-    let generation = |nodes: &Nodes| {
+    let network = SimulatedNetwork::new(1);
+    let mut nodes = SimulatedNodes::start(&network, 2).await;
+    let generation = |nodes: &SimulatedNodes| {
         let view = nodes.views().next().unwrap();
         view.member(&name(2)).map(|member| member.generation)
     };
@@ -58,7 +58,7 @@ async fn restart_outranks_a_generation_from_the_future() {
 
 #[tokio::test(start_paused = true)]
 async fn digest_stays_bounded_while_two_members_crash_loop() {
-    let mut nodes = Nodes::start(&Network::new(1), 4).await;
+    let mut nodes = SimulatedNodes::start(&SimulatedNetwork::new(1), 4).await;
     nodes.converge("the start").await;
     // A start takes three seconds, so 1,200 restarts are one hour.
     for restart in 0..size_from_env("RING_RESTARTS", 50_u16) {
@@ -77,7 +77,7 @@ async fn digest_stays_bounded_while_two_members_crash_loop() {
 
 #[tokio::test(start_paused = true)]
 async fn pins_survive_a_rolling_restart() {
-    let mut nodes = Nodes::start(&Network::new(1), 4).await;
+    let mut nodes = SimulatedNodes::start(&SimulatedNetwork::new(1), 4).await;
     nodes.converge("the start").await;
     let key = RingKey::of(b"heavy");
     let pins: Pins = format!("7\n{key}, corten-2").parse().unwrap();
@@ -99,7 +99,7 @@ async fn pins_survive_a_rolling_restart() {
 /// A transport whose socket fails or panics once when a flag is set.
 #[derive(Clone)]
 struct FaultyTransport {
-    network: Network,
+    network: SimulatedNetwork,
     fails: Arc<AtomicBool>,
     panics: Arc<AtomicBool>,
 }
@@ -135,8 +135,8 @@ impl Socket for FaultySocket {
 
 #[tokio::test(start_paused = true)]
 async fn gossip_restarts_after_an_error_or_panic_and_keeps_the_view() {
-    let network = Network::new(1);
-    let mut nodes = Nodes::start(&network, 3).await;
+    let network = SimulatedNetwork::new(1);
+    let mut nodes = SimulatedNodes::start(&network, 3).await;
     let faulty = FaultyTransport {
         network: network.clone(),
         fails: Arc::default(),

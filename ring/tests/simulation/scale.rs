@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use crate::{
-    network::Network,
-    nodes::{Nodes, address},
+    network::SimulatedNetwork,
+    nodes::{SimulatedNodes, address},
     size_from_env,
 };
 
@@ -15,9 +15,9 @@ use crate::{
 async fn large_cluster_converges_with_one_percent_loss() {
     const IDLE_SECONDS: u8 = 4;
     let size = size_from_env("RING_MEMBERS", 30_u16);
-    let network = Network::new(1);
+    let network = SimulatedNetwork::new(1);
     network.with(|links| links.loss = 0.01);
-    let mut nodes = Nodes::start(&network, size).await;
+    let mut nodes = SimulatedNodes::start(&network, size).await;
     let start = nodes.converge("the start").await;
     network.with(|links| links.sent_bytes = 0);
     let idle = Duration::from_secs(IDLE_SECONDS.into());
@@ -36,9 +36,9 @@ async fn large_cluster_converges_with_one_percent_loss() {
 #[tokio::test(start_paused = true)]
 async fn large_cluster_converges_after_a_rolling_restart() {
     let size = size_from_env("RING_MEMBERS", 30_u16);
-    let network = Network::new(1);
+    let network = SimulatedNetwork::new(1);
     network.with(|links| links.loss = 0.01);
-    let mut nodes = Nodes::start(&network, size).await;
+    let mut nodes = SimulatedNodes::start(&network, size).await;
     nodes.converge("the start").await;
     let numbers: Vec<u16> = (0..size).collect();
     for batch in numbers.chunks(numbers.len().div_ceil(3)) {
@@ -54,8 +54,8 @@ async fn large_cluster_converges_after_a_rolling_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn thirty_members_tolerate_losing_a_third_of_all_datagrams() {
-    let network = Network::new(1);
-    let nodes = Nodes::start(&network, 30).await;
+    let network = SimulatedNetwork::new(1);
+    let nodes = SimulatedNodes::start(&network, 30).await;
     nodes.converge("the start").await;
     nodes.assert_stable(Duration::from_secs(2)).await;
     network.with(|links| links.loss = 0.33);

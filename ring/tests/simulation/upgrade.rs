@@ -11,16 +11,16 @@ use ring::{EncodedMessage, Socket, Transport};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    network::{Endpoint, Network},
-    nodes::{CLUSTER, CONVERGE_WITHIN, Nodes, address, name},
+    network::{SimulatedEndpoint, SimulatedNetwork},
+    nodes::{CLUSTER, CONVERGE_WITHIN, SimulatedNodes, address, name},
 };
 
 /// The restrictions of all older releases combined. They send chitchat messages unsplit and cannot
 /// decompress. The oldest reassembles at most two datagrams. A later one interleaves messages of
 /// another protocol, and switches to it if a trailer starts with `c2` or a member sets `gossip`.
-struct LegacyTransport(Network);
+struct LegacyTransport(SimulatedNetwork);
 
-struct LegacySocket(Endpoint);
+struct LegacySocket(SimulatedEndpoint);
 
 #[async_trait]
 impl Transport for LegacyTransport {
@@ -104,7 +104,7 @@ const SIZE: u16 = 6;
 
 struct MixedCluster {
     old: Vec<ChitchatHandle>,
-    new: Nodes,
+    new: SimulatedNodes,
 }
 
 impl MixedCluster {
@@ -132,13 +132,13 @@ impl MixedCluster {
 
 #[tokio::test(start_paused = true)]
 async fn rolling_upgrade_and_rollback_keep_one_cluster() {
-    let network = Network::new(1);
+    let network = SimulatedNetwork::new(1);
     network.with(|links| links.passes_fragments = true);
     let legacy = LegacyTransport(network.clone());
     let seeds: Vec<SocketAddr> = (0..SIZE).map(address).collect();
     let mut mixed = MixedCluster {
         old: Vec::new(),
-        new: Nodes::start(&network, 0).await,
+        new: SimulatedNodes::start(&network, 0).await,
     };
     for number in 0..SIZE {
         mixed

@@ -4,7 +4,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{DeriveInput, Expr, Lit, Type, UnOp};
 
-use crate::attributes::{self, Default, Kind, Named, inner};
+use crate::attributes::{self, Default, FieldKind, NamedField, inner};
 
 pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     let fields = attributes::fields(input)?;
@@ -16,7 +16,7 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
         .map(describe)
         .collect::<syn::Result<Vec<_>>>()?;
     let decoders = fields.iter().map(decode).collect::<syn::Result<Vec<_>>>()?;
-    let Checks { validate, warnings } = checks(input)?;
+    let StructChecks { validate, warnings } = checks(input)?;
     let validate = validate.map(|function| {
         quote! { fields.validate((#function)(&arguments))?; }
     });
@@ -52,7 +52,7 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
 
 /// The functions that check the decoded struct as a whole.
 #[derive(Default)]
-struct Checks {
+struct StructChecks {
     /// `#[arguments(validate = ...)]`: returns errors.
     validate: Option<Expr>,
     /// `#[arguments(warnings = ...)]`: returns warnings about values that are accepted but not
@@ -60,8 +60,8 @@ struct Checks {
     warnings: Option<Expr>,
 }
 
-fn checks(input: &DeriveInput) -> syn::Result<Checks> {
-    let mut checks = Checks::default();
+fn checks(input: &DeriveInput) -> syn::Result<StructChecks> {
+    let mut checks = StructChecks::default();
     let attributes = input.attrs.iter();
     for attribute in attributes.filter(|attribute| attribute.path().is_ident("arguments")) {
         attribute.parse_nested_meta(|meta| {
@@ -80,8 +80,8 @@ fn checks(input: &DeriveInput) -> syn::Result<Checks> {
 }
 
 /// Generates the statement that adds a field to the schema.
-fn describe(named: &Named<'_>) -> syn::Result<TokenStream> {
-    let Named {
+fn describe(named: &NamedField<'_>) -> syn::Result<TokenStream> {
+    let NamedField {
         field,
         name,
         kind,
@@ -94,7 +94,7 @@ fn describe(named: &Named<'_>) -> syn::Result<TokenStream> {
         Some(why) => quote! { ::std::option::Option::Some(#why) },
     };
     Ok(match kind {
-        Kind::Attribute { default, file } => {
+        FieldKind::Attribute { default, file } => {
             let required = default.is_none() && inner(ty, "Option").is_none();
             let text = match default {
                 None => quote! { ::std::option::Option::None },
@@ -111,7 +111,7 @@ fn describe(named: &Named<'_>) -> syn::Result<TokenStream> {
                 });
             }
         }
-        Kind::Block { default, min } => {
+        FieldKind::Block { default, min } => {
             let (optional, list) = (inner(ty, "Option"), inner(ty, "Vec"));
             let repeated = list.is_some();
             let min = if repeated {
@@ -127,11 +127,11 @@ fn describe(named: &Named<'_>) -> syn::Result<TokenStream> {
                 });
             }
         }
-        Kind::Label => quote! { fields.push(::syntax::Field::label(#name, #doc)); },
-        Kind::Squash => quote! {
+        FieldKind::Label => quote! { fields.push(::syntax::Field::label(#name, #doc)); },
+        FieldKind::Squash => quote! {
             fields.extend(<#ty as ::syntax::Arguments>::schema().fields.iter().cloned());
         },
-        Kind::Stages { prefix } => {
+        FieldKind::Stages { prefix } => {
             let stage = list_element(named)?;
             quote! { fields.extend(::syntax::Field::stages::<#stage>(#name, #prefix)); }
         }
@@ -139,8 +139,8 @@ fn describe(named: &Named<'_>) -> syn::Result<TokenStream> {
 }
 
 /// Generates the expression that decodes a field into an `Option` of its type.
-fn decode(named: &Named<'_>) -> syn::Result<TokenStream> {
-    let Named {
+fn decode(named: &NamedField<'_>) -> syn::Result<TokenStream> {
+    let NamedField {
         field,
         name,
         kind,
@@ -150,7 +150,7 @@ fn decode(named: &Named<'_>) -> syn::Result<TokenStream> {
     let ty = &field.ty;
     let (optional, list) = (inner(ty, "Option"), inner(ty, "Vec"));
     let decoded = match kind {
-        Kind::Attribute { default, file } => {
+        FieldKind::Attribute { default, file } => {
             let decoded = match default {
                 None if optional.is_some() => quote! { fields.optional(#name) },
                 None => quote! { fields.required(#name) },
@@ -162,13 +162,13 @@ fn decode(named: &Named<'_>) -> syn::Result<TokenStream> {
             let noted = file.then(|| quote! { fields.names_file(#name); });
             quote! {{ #noted #decoded }}
         }
-        Kind::Block { min, .. } if list.is_some() => quote! { fields.blocks(#name, #min) },
-        Kind::Block { .. } if optional.is_some() => quote! { fields.optional_block(#name) },
-        Kind::Block { default: true, .. } => quote! { fields.block_or_empty(#name) },
-        Kind::Block { .. } => quote! { fields.block(#name) },
-        Kind::Label => quote! { fields.label() },
-        Kind::Squash => quote! { <#ty as ::syntax::Arguments>::from_fields(fields) },
-        Kind::Stages { prefix } => {
+        FieldKind::Block { min, .. } if list.is_some() => quote! { fields.blocks(#name, #min) },
+        FieldKind::Block { .. } if optional.is_some() => quote! { fields.optional_block(#name) },
+        FieldKind::Block { default: true, .. } => quote! { fields.block_or_empty(#name) },
+        FieldKind::Block { .. } => quote! { fields.block(#name) },
+        FieldKind::Label => quote! { fields.label() },
+        FieldKind::Squash => quote! { <#ty as ::syntax::Arguments>::from_fields(fields) },
+        FieldKind::Stages { prefix } => {
             let stage = list_element(named)?;
             quote! { fields.stages::<#stage>(#prefix) }
         }
@@ -178,7 +178,7 @@ fn decode(named: &Named<'_>) -> syn::Result<TokenStream> {
         // Setting an ignored attribute to its default does not warn.
         (
             Some(why),
-            Kind::Attribute {
+            FieldKind::Attribute {
                 default: Some(default),
                 ..
             },
@@ -196,7 +196,7 @@ fn decode(named: &Named<'_>) -> syn::Result<TokenStream> {
     })
 }
 
-fn list_element<'a>(named: &Named<'a>) -> syn::Result<&'a Type> {
+fn list_element<'a>(named: &NamedField<'a>) -> syn::Result<&'a Type> {
     let invalid = || syn::Error::new_spanned(&named.field.ty, "a #[stages] field must be a Vec");
     inner(&named.field.ty, "Vec").ok_or_else(invalid)
 }

@@ -5,7 +5,7 @@ use syn::{
 };
 
 /// The role of a struct field.
-pub(crate) enum Kind {
+pub(crate) enum FieldKind {
     Attribute {
         default: Option<Default>,
         /// Whether the value is a file path.
@@ -31,17 +31,17 @@ pub(crate) enum Default {
 }
 
 /// A field with its parsed attributes.
-pub(crate) struct Named<'a> {
+pub(crate) struct NamedField<'a> {
     pub(crate) field: &'a Field,
     pub(crate) name: String,
-    pub(crate) kind: Kind,
+    pub(crate) kind: FieldKind,
     /// If the field is ignored, the reason.
     pub(crate) unused: Option<String>,
     pub(crate) doc: String,
 }
 
 /// Parses the fields of a struct.
-pub(crate) fn fields(input: &DeriveInput) -> syn::Result<Vec<Named<'_>>> {
+pub(crate) fn fields(input: &DeriveInput) -> syn::Result<Vec<NamedField<'_>>> {
     match &input.data {
         Data::Struct(data) => match &data.fields {
             Fields::Named(fields) => fields.named.iter().map(named).collect(),
@@ -55,7 +55,7 @@ pub(crate) fn fields(input: &DeriveInput) -> syn::Result<Vec<Named<'_>>> {
     }
 }
 
-fn named(field: &Field) -> syn::Result<Named<'_>> {
+fn named(field: &Field) -> syn::Result<NamedField<'_>> {
     let ident = field
         .ident
         .as_ref()
@@ -70,9 +70,9 @@ fn named(field: &Field) -> syn::Result<Named<'_>> {
         } else if path.is_ident("block") {
             block(attribute, &mut name, &mut unused)?
         } else if path.is_ident("label") {
-            Kind::Label
+            FieldKind::Label
         } else if path.is_ident("squash") {
-            Kind::Squash
+            FieldKind::Squash
         } else if path.is_ident("stages") {
             stages(attribute)?
         } else {
@@ -88,7 +88,7 @@ fn named(field: &Field) -> syn::Result<Named<'_>> {
     }
     let wanted = "the field needs #[attr], #[block], #[label], #[squash] or #[stages]";
     let kind = kind.ok_or_else(|| syn::Error::new_spanned(field, wanted))?;
-    Ok(Named {
+    Ok(NamedField {
         field,
         name,
         kind,
@@ -101,7 +101,7 @@ fn attr(
     attribute: &Attribute,
     name: &mut String,
     unused: &mut Option<String>,
-) -> syn::Result<Kind> {
+) -> syn::Result<FieldKind> {
     let (mut default, mut file) = (None, false);
     nested(attribute, |meta| {
         if meta.path.is_ident("file") {
@@ -121,14 +121,14 @@ fn attr(
         }
         Ok(())
     })?;
-    Ok(Kind::Attribute { default, file })
+    Ok(FieldKind::Attribute { default, file })
 }
 
 fn block(
     attribute: &Attribute,
     name: &mut String,
     unused: &mut Option<String>,
-) -> syn::Result<Kind> {
+) -> syn::Result<FieldKind> {
     let (mut default, mut min) = (false, 0);
     nested(attribute, |meta| {
         if meta.path.is_ident("name") {
@@ -144,10 +144,10 @@ fn block(
         }
         Ok(())
     })?;
-    Ok(Kind::Block { default, min })
+    Ok(FieldKind::Block { default, min })
 }
 
-fn stages(attribute: &Attribute) -> syn::Result<Kind> {
+fn stages(attribute: &Attribute) -> syn::Result<FieldKind> {
     let mut prefix = String::new();
     nested(attribute, |meta| {
         if !meta.path.is_ident("prefix") {
@@ -156,7 +156,7 @@ fn stages(attribute: &Attribute) -> syn::Result<Kind> {
         prefix = meta.value()?.parse::<LitStr>()?.value();
         Ok(())
     })?;
-    Ok(Kind::Stages { prefix })
+    Ok(FieldKind::Stages { prefix })
 }
 
 fn nested(

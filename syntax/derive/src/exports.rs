@@ -4,13 +4,13 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::DeriveInput;
 
-use crate::attributes::{self, Kind};
+use crate::attributes::{self, FieldKind};
 
 pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     let fields = attributes::fields(input)?;
     if let Some(other) = fields
         .iter()
-        .find(|named| !matches!(named.kind, Kind::Attribute { .. }))
+        .find(|named| !matches!(named.kind, FieldKind::Attribute { .. }))
     {
         return Err(syn::Error::new_spanned(
             other.field,

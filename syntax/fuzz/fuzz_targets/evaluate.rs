@@ -9,9 +9,9 @@ use libfuzzer_sys::fuzz_target;
 use syntax::stdlib::{Environment, Library};
 use syntax::{Evaluator, Limits, Object, SourceFile, Value, parse_expression};
 
-struct Nothing;
+struct EmptyEnvironment;
 
-impl Environment for Nothing {
+impl Environment for EmptyEnvironment {
     fn variable(&self, name: &str) -> Option<String> {
         Some(name.to_owned())
     }
@@ -21,7 +21,7 @@ impl Environment for Nothing {
     }
 }
 
-static LIBRARY: LazyLock<Library> = LazyLock::new(|| Library::new(Arc::new(Nothing), "1.0.0"));
+static LIBRARY: LazyLock<Library> = LazyLock::new(|| Library::new(Arc::new(EmptyEnvironment), "1.0.0"));
 
 fuzz_target!(|bytes: &[u8]| {
     let source = SourceFile::from_bytes("fuzz", bytes);

@@ -9,12 +9,12 @@ use crate::source::Span;
 use crate::token::TokenKind;
 
 /// An expression and the height of its tree.
-struct Tree {
+struct ParsedExpression {
     expr: Expr,
     height: u32,
 }
 
-impl Tree {
+impl ParsedExpression {
     fn leaf(expr: Expr) -> Self {
         Self { expr, height: 1 }
     }
@@ -25,12 +25,12 @@ impl Parser<'_> {
         self.tree().expr
     }
 
-    fn tree(&mut self) -> Tree {
+    fn tree(&mut self) -> ParsedExpression {
         self.binary(1)
     }
 
     /// Parses left-associative operators with a precedence of at least `weakest`.
-    fn binary(&mut self, min_precedence: u8) -> Tree {
+    fn binary(&mut self, min_precedence: u8) -> ParsedExpression {
         let mut left = self.power();
         loop {
             let operator = self.kind();
@@ -47,7 +47,7 @@ impl Parser<'_> {
     }
 
     /// `^` is right-associative, and has lower precedence than a sign on its left operand.
-    fn power(&mut self) -> Tree {
+    fn power(&mut self) -> ParsedExpression {
         let left = self.unary();
         if self.recovering || self.kind() != TokenKind::Pow || !self.enter() {
             return left;
@@ -58,7 +58,13 @@ impl Parser<'_> {
         self.join(left, TokenKind::Pow, operator_span, right)
     }
 
-    fn join(&mut self, left: Tree, operator: TokenKind, operator_span: Span, right: Tree) -> Tree {
+    fn join(
+        &mut self,
+        left: ParsedExpression,
+        operator: TokenKind,
+        operator_span: Span,
+        right: ParsedExpression,
+    ) -> ParsedExpression {
         let height = left.height.max(right.height);
         let (left, right) = (Box::new(left.expr), Box::new(right.expr));
         self.grow(
@@ -72,7 +78,7 @@ impl Parser<'_> {
         )
     }
 
-    fn unary(&mut self) -> Tree {
+    fn unary(&mut self) -> ParsedExpression {
         let operator = self.kind();
         if !matches!(operator, TokenKind::Not | TokenKind::Sub) {
             return self.chain();
@@ -95,7 +101,7 @@ impl Parser<'_> {
         )
     }
 
-    fn chain(&mut self) -> Tree {
+    fn chain(&mut self) -> ParsedExpression {
         let mut tree = self.primary();
         while !self.recovering {
             tree = match self.kind() {
@@ -110,7 +116,7 @@ impl Parser<'_> {
         tree
     }
 
-    fn access(&mut self, tree: Tree) -> Tree {
+    fn access(&mut self, tree: ParsedExpression) -> ParsedExpression {
         self.advance();
         let height = tree.height;
         let Some(name) = self.identifier("the name of a field after `.`") else {
@@ -125,7 +131,7 @@ impl Parser<'_> {
         )
     }
 
-    fn index(&mut self, tree: Tree) -> Tree {
+    fn index(&mut self, tree: ParsedExpression) -> ParsedExpression {
         if !self.enter() {
             return self.invalid();
         }
@@ -147,7 +153,7 @@ impl Parser<'_> {
         )
     }
 
-    fn call(&mut self, tree: Tree) -> Tree {
+    fn call(&mut self, tree: ParsedExpression) -> ParsedExpression {
         let open = self.token().span.start;
         let mut height = tree.height;
         let mut arguments = Vec::new();
@@ -175,7 +181,7 @@ impl Parser<'_> {
     }
 
     /// Parses a block in value position, to report a specific error.
-    fn block_as_value(&mut self, tree: Tree) -> Tree {
+    fn block_as_value(&mut self, tree: ParsedExpression) -> ParsedExpression {
         let start = tree.expr.span().start;
         if self.kind() == TokenKind::String {
             self.advance();
@@ -191,22 +197,22 @@ impl Parser<'_> {
         if !self.recovering {
             self.error(span, "a block cannot be used as a value");
         }
-        Tree::leaf(Expr::Invalid(span))
+        ParsedExpression::leaf(Expr::Invalid(span))
     }
 
-    fn primary(&mut self) -> Tree {
+    fn primary(&mut self) -> ParsedExpression {
         if self.starts_statement() {
             // Leave the next line to be parsed as a statement.
             let end = Span::new(self.previous_end, self.previous_end);
             self.error(end, "expected a value, found the end of the line");
-            return Tree::leaf(Expr::Invalid(end));
+            return ParsedExpression::leaf(Expr::Invalid(end));
         }
         let token = self.token();
         let kind = token.kind;
         match kind {
             TokenKind::Ident => {
                 let span = self.advance().span;
-                Tree::leaf(Expr::Ident(Ident {
+                ParsedExpression::leaf(Expr::Ident(Ident {
                     text: self.source.slice(span).to_owned(),
                     span,
                 }))
@@ -218,7 +224,7 @@ impl Parser<'_> {
             | TokenKind::Null => {
                 let span = self.advance().span;
                 let text = self.source.slice(span).to_owned();
-                Tree::leaf(Expr::Literal(Literal { kind, text, span }))
+                ParsedExpression::leaf(Expr::Literal(Literal { kind, text, span }))
             }
             TokenKind::LeftParen => self.paren(),
             TokenKind::LeftBracket => self.array(),
@@ -230,7 +236,7 @@ impl Parser<'_> {
         }
     }
 
-    fn paren(&mut self) -> Tree {
+    fn paren(&mut self) -> ParsedExpression {
         if !self.enter() {
             return self.invalid();
         }
@@ -248,7 +254,7 @@ impl Parser<'_> {
         )
     }
 
-    fn array(&mut self) -> Tree {
+    fn array(&mut self) -> ParsedExpression {
         let start = self.token().span.start;
         let mut height = 0;
         let mut elements = Vec::new();
@@ -261,7 +267,7 @@ impl Parser<'_> {
         self.grow(height, Expr::Array(Array { elements, span }))
     }
 
-    fn object(&mut self) -> Tree {
+    fn object(&mut self) -> ParsedExpression {
         let start = self.token().span.start;
         let mut height = 0;
         let mut fields = Vec::new();
@@ -352,11 +358,11 @@ impl Parser<'_> {
         }
     }
 
-    fn invalid(&mut self) -> Tree {
-        Tree::leaf(Expr::Invalid(self.token().span))
+    fn invalid(&mut self) -> ParsedExpression {
+        ParsedExpression::leaf(Expr::Invalid(self.token().span))
     }
 
-    fn grow(&mut self, height: u32, expr: Expr) -> Tree {
+    fn grow(&mut self, height: u32, expr: Expr) -> ParsedExpression {
         let height = height + 1;
         if height > EXPRESSION_HEIGHT_MAX {
             let message = format!(
@@ -367,6 +373,6 @@ impl Parser<'_> {
             self.skip_to_end();
             return self.invalid();
         }
-        Tree { expr, height }
+        ParsedExpression { expr, height }
     }
 }

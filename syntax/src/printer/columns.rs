@@ -13,7 +13,7 @@ const TAB_WIDTH: usize = 8;
 /// short ones would need 100 GB.
 const PADDING_MAX: usize = 16 << 20;
 
-struct Cell<'a> {
+struct TableCell<'a> {
     text: &'a [u8],
     /// The width in characters.
     width: usize,
@@ -25,15 +25,15 @@ struct Cell<'a> {
 }
 
 /// Vertically adjacent cells.
-struct Column {
+struct TableColumn {
     width: usize,
     droppable: bool,
 }
 
 #[derive(Default)]
-struct Section<'a> {
-    lines: Vec<Vec<Cell<'a>>>,
-    columns: Vec<Column>,
+struct TableSection<'a> {
+    lines: Vec<Vec<TableCell<'a>>>,
+    columns: Vec<TableColumn>,
     /// The columns that the next line may continue, from left to right.
     open: Vec<usize>,
 }
@@ -42,7 +42,7 @@ struct Section<'a> {
 pub(super) fn align(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len() * 2);
     let mut padding_left = PADDING_MAX;
-    let mut section = Section::default();
+    let mut section = TableSection::default();
     let mut line = Vec::new();
     let (mut start, mut keep) = (0, false);
     for (at, byte) in text.iter().enumerate() {
@@ -50,11 +50,11 @@ pub(super) fn align(text: &[u8]) -> Vec<u8> {
             &KEEP => keep = !keep,
             _ if keep => {}
             b'\t' | b'\x0b' => {
-                line.push(Cell::new(&text[start..at], *byte == b'\t'));
+                line.push(TableCell::new(&text[start..at], *byte == b'\t'));
                 start = at + 1;
             }
             b'\n' | b'\x0c' => {
-                line.push(Cell::new(&text[start..at], false));
+                line.push(TableCell::new(&text[start..at], false));
                 start = at + 1;
                 let single = line.len() == 1;
                 section.push(std::mem::take(&mut line));
@@ -65,7 +65,7 @@ pub(super) fn align(text: &[u8]) -> Vec<u8> {
             _ => {}
         }
     }
-    line.push(Cell::new(&text[start..], false));
+    line.push(TableCell::new(&text[start..], false));
     section.push(line);
     section.write(&mut out, &mut padding_left);
     // The last line has no line break.
@@ -75,7 +75,7 @@ pub(super) fn align(text: &[u8]) -> Vec<u8> {
 
 // === impl Cell ===
 
-impl<'a> Cell<'a> {
+impl<'a> TableCell<'a> {
     fn new(text: &'a [u8], tab: bool) -> Self {
         let counts = |byte: &&u8| **byte != KEEP && **byte & 0xC0 != 0x80;
         let width = text.iter().filter(counts).count();
@@ -90,7 +90,7 @@ impl<'a> Cell<'a> {
 
 // === impl Column ===
 
-impl Column {
+impl TableColumn {
     fn width(&self) -> usize {
         if self.droppable { 0 } else { self.width }
     }
@@ -98,14 +98,14 @@ impl Column {
 
 // === impl Section ===
 
-impl<'a> Section<'a> {
-    fn push(&mut self, mut line: Vec<Cell<'a>>) {
+impl<'a> TableSection<'a> {
+    fn push(&mut self, mut line: Vec<TableCell<'a>>) {
         let cells = line.len() - 1;
         self.open.truncate(cells);
         for (index, cell) in line.iter_mut().take(cells).enumerate() {
             if index == self.open.len() {
                 self.open.push(self.columns.len());
-                self.columns.push(Column {
+                self.columns.push(TableColumn {
                     width: 0,
                     droppable: true,
                 });
@@ -149,7 +149,7 @@ impl<'a> Section<'a> {
         }
     }
 
-    fn padding(&self, cell: &Cell<'_>) -> usize {
+    fn padding(&self, cell: &TableCell<'_>) -> usize {
         let width = cell.column.map_or(0, |column| self.columns[column].width());
         width.saturating_sub(cell.width)
     }

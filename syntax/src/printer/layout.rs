@@ -18,7 +18,7 @@ const LINE_ENDS_MAX: u32 = 2;
 
 /// Whitespace that is buffered until the next token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Space {
+pub(super) enum PendingSpace {
     Blank,
     /// The end of a column that is dropped if it is empty in all lines.
     Column,
@@ -36,13 +36,13 @@ struct SourcePosition {
     line: u32,
 }
 
-pub(super) struct Layout<'a> {
+pub(super) struct LayoutWriter<'a> {
     source: &'a SourceFile,
     groups: std::iter::Peekable<std::slice::Iter<'a, CommentGroup>>,
     out: Vec<u8>,
     indent: usize,
     line_start: bool,
-    waiting: Vec<Option<Space>>,
+    waiting: Vec<Option<PendingSpace>>,
     /// The known or assumed position of the next token.
     next: SourcePosition,
     /// The end of the last token or comment.
@@ -53,7 +53,7 @@ pub(super) struct Layout<'a> {
 
 // === impl Layout ===
 
-impl<'a> Layout<'a> {
+impl<'a> LayoutWriter<'a> {
     pub(super) fn new(source: &'a SourceFile, comments: &'a [CommentGroup]) -> Self {
         let start = SourcePosition { offset: 0, line: 1 };
         Self {
@@ -76,7 +76,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Buffers whitespace before the next token.
-    pub(super) fn space(&mut self, space: Space) -> &mut Self {
+    pub(super) fn space(&mut self, space: PendingSpace) -> &mut Self {
         self.waiting.push(Some(space));
         self.after_number = false;
         self
@@ -85,7 +85,7 @@ impl<'a> Layout<'a> {
     /// Writes an operator or a bracket.
     pub(super) fn sign(&mut self, text: &str) -> &mut Self {
         if self.after_number && text == "." {
-            self.waiting.push(Some(Space::Blank));
+            self.waiting.push(Some(PendingSpace::Blank));
         }
         self.word(text)
     }
@@ -162,8 +162,9 @@ impl<'a> Layout<'a> {
         }
         // For a comment on its own line, apply the indentation, drop the first other whitespace,
         // and keep the rest buffered.
-        let indents =
-            |space: &Option<Space>| matches!(space, Some(Space::Indent | Space::Unindent));
+        let indents = |space: &Option<PendingSpace>| {
+            matches!(space, Some(PendingSpace::Indent | PendingSpace::Unindent))
+        };
         if let Some(first) = self.waiting.iter().position(|space| !indents(space)) {
             self.waiting[first] = None;
             self.write_waiting(first);
@@ -186,9 +187,9 @@ impl<'a> Layout<'a> {
             self.write_space(b' ', 1);
         }
         let lines = next.line.saturating_sub(self.last.line);
-        let breaks = self.waiting.contains(&Some(Space::Break));
+        let breaks = self.waiting.contains(&Some(PendingSpace::Break));
         for space in &mut self.waiting {
-            if !matches!(space, Some(Space::Indent | Space::Unindent)) {
+            if !matches!(space, Some(PendingSpace::Indent | PendingSpace::Unindent)) {
                 *space = None;
             }
         }
@@ -207,12 +208,12 @@ impl<'a> Layout<'a> {
             .flatten()
         {
             match space {
-                Space::Blank => self.write_space(b' ', 1),
-                Space::Column => self.write_space(b'\x0b', 1),
-                Space::Newline => self.write_space(b'\n', 1),
-                Space::Break => self.write_space(b'\x0c', 1),
-                Space::Indent => self.indent += 1,
-                Space::Unindent => self.indent = self.indent.saturating_sub(1),
+                PendingSpace::Blank => self.write_space(b' ', 1),
+                PendingSpace::Column => self.write_space(b'\x0b', 1),
+                PendingSpace::Newline => self.write_space(b'\n', 1),
+                PendingSpace::Break => self.write_space(b'\x0c', 1),
+                PendingSpace::Indent => self.indent += 1,
+                PendingSpace::Unindent => self.indent = self.indent.saturating_sub(1),
             }
         }
     }

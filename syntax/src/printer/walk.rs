@@ -3,24 +3,24 @@
 use std::collections::HashSet;
 
 use super::PositionMode;
-use super::layout::{Layout, Space};
+use super::layout::{LayoutWriter, PendingSpace};
 use crate::ast::{Array, Block, Body, Call, Expr, File, ObjectField, ObjectLiteral, Statement};
 use crate::literal::quote;
 use crate::source::{SourceFile, Span};
 use crate::token::TokenKind;
 
-struct Walk<'a> {
+struct AstPrinter<'a> {
     source: &'a SourceFile,
-    layout: Layout<'a>,
+    layout: LayoutWriter<'a>,
     /// The start offsets of the strings to preserve verbatim.
     kept: &'a HashSet<u32>,
     mode: PositionMode,
 }
 
 pub(super) fn file(file: &File, kept: &HashSet<u32>, mode: PositionMode) -> Vec<u8> {
-    let layout = Layout::new(&file.source, &file.comments);
+    let layout = LayoutWriter::new(&file.source, &file.comments);
     let source = &file.source;
-    let mut walk = Walk {
+    let mut walk = AstPrinter {
         source,
         layout,
         kept,
@@ -30,7 +30,7 @@ pub(super) fn file(file: &File, kept: &HashSet<u32>, mode: PositionMode) -> Vec<
     walk.layout.finish()
 }
 
-impl Walk<'_> {
+impl AstPrinter<'_> {
     fn statements(&mut self, body: &Body) {
         let mut previous: Option<Span> = None;
         for statement in &body.statements {
@@ -40,7 +40,7 @@ impl Walk<'_> {
             if previous
                 .is_some_and(|last| block || self.line(span.start) > self.line(last.last()) + 1)
             {
-                self.layout.space(Space::Break);
+                self.layout.space(PendingSpace::Break);
             }
             match statement {
                 Statement::Attribute(attribute) => {
@@ -54,9 +54,9 @@ impl Walk<'_> {
             }
             // A multi-line statement is not aligned with the next one.
             let lines = if self.many_lines(span) {
-                Space::Break
+                PendingSpace::Break
             } else {
-                Space::Newline
+                PendingSpace::Newline
             };
             self.layout.space(lines);
             previous = Some(span);
@@ -65,32 +65,32 @@ impl Walk<'_> {
 
     fn assign(&mut self) {
         self.layout
-            .space(Space::Column)
+            .space(PendingSpace::Column)
             .sign("=")
-            .space(Space::Blank);
+            .space(PendingSpace::Blank);
     }
 
     fn block(&mut self, block: &Block) {
         self.layout.at(block.span.start).word(&block.name.dotted());
         if let Some(label) = &block.label {
             self.layout
-                .space(Space::Blank)
+                .space(PendingSpace::Blank)
                 .at(label.span.start)
                 .word(&quote(&label.text));
         }
         self.layout
-            .space(Space::Blank)
+            .space(PendingSpace::Blank)
             .at(block.body.span.start)
             .sign("{")
-            .space(Space::Indent);
+            .space(PendingSpace::Indent);
         if block.body.statements.is_empty() {
-            self.layout.space(Space::Blank);
+            self.layout.space(PendingSpace::Blank);
         } else {
-            self.layout.space(Space::Break);
+            self.layout.space(PendingSpace::Break);
             self.statements(&block.body);
         }
         self.layout
-            .space(Space::Unindent)
+            .space(PendingSpace::Unindent)
             .at(block.span.last())
             .sign("}");
     }
@@ -132,10 +132,10 @@ impl Walk<'_> {
                 self.expr(&binary.left);
                 let operator = binary.operator.text().unwrap_or_default();
                 self.layout
-                    .space(Space::Blank)
+                    .space(PendingSpace::Blank)
                     .at(binary.operator_span.start)
                     .sign(operator);
-                self.layout.space(Space::Blank);
+                self.layout.space(PendingSpace::Blank);
                 self.expr(&binary.right);
             }
             Expr::Paren(paren) => {
@@ -161,9 +161,11 @@ impl Walk<'_> {
             let own_line = !self.same_line(previous, span.start);
             if own_line {
                 // Indent before the line break, so that intervening comments are indented too.
-                self.layout.space(Space::Indent).space(Space::Break);
+                self.layout
+                    .space(PendingSpace::Indent)
+                    .space(PendingSpace::Break);
             } else if index > 0 {
-                self.layout.space(Space::Blank);
+                self.layout.space(PendingSpace::Blank);
             }
             previous = span.last();
             self.expr(element);
@@ -171,15 +173,15 @@ impl Walk<'_> {
                 self.layout.sign(",");
             }
             if own_line {
-                self.layout.space(Space::Unindent);
+                self.layout.space(PendingSpace::Unindent);
             }
         }
         if !array.elements.is_empty() && !self.same_line(previous, close) {
             self.layout.sign(",");
             self.layout
-                .space(Space::Indent)
-                .space(Space::Break)
-                .space(Space::Unindent);
+                .space(PendingSpace::Indent)
+                .space(PendingSpace::Break)
+                .space(PendingSpace::Unindent);
         }
         self.layout.at(close).sign("]");
     }
@@ -189,7 +191,7 @@ impl Walk<'_> {
         self.layout
             .at(object.span.start)
             .sign("{")
-            .space(Space::Indent);
+            .space(PendingSpace::Indent);
         let mut previous = object.span.start;
         for (index, field) in object.fields.iter().enumerate() {
             let start = field.name.span.start;
@@ -198,10 +200,13 @@ impl Walk<'_> {
                     .checked_sub(1)
                     .and_then(|before| object.fields.get(before));
                 let align = before.is_some_and(|field| !self.many_lines(field.value.span()));
-                self.layout
-                    .space(if align { Space::Newline } else { Space::Break });
+                self.layout.space(if align {
+                    PendingSpace::Newline
+                } else {
+                    PendingSpace::Break
+                });
             } else if index > 0 {
-                self.layout.space(Space::Blank);
+                self.layout.space(PendingSpace::Blank);
             }
             // Track the key's position, not the value's, so that a field after a multi-line value
             // starts a new line.
@@ -215,9 +220,12 @@ impl Walk<'_> {
             }
         }
         if !object.fields.is_empty() && !self.same_line(previous, close) {
-            self.layout.sign(",").space(Space::Break);
+            self.layout.sign(",").space(PendingSpace::Break);
         }
-        self.layout.space(Space::Unindent).at(close).sign("}");
+        self.layout
+            .space(PendingSpace::Unindent)
+            .at(close)
+            .sign("}");
     }
 
     /// Formats a key. Backticks become double quotes if that needs no escaping.
@@ -241,20 +249,22 @@ impl Walk<'_> {
             let span = argument.span();
             let own_line = !self.same_line(previous, span.start);
             if own_line {
-                self.layout.space(Space::Break).space(Space::Indent);
+                self.layout
+                    .space(PendingSpace::Break)
+                    .space(PendingSpace::Indent);
             }
             self.expr(argument);
             previous = span.last();
             if index + 1 < call.arguments.len() {
-                self.layout.sign(",").space(Space::Blank);
+                self.layout.sign(",").space(PendingSpace::Blank);
             }
             if own_line {
-                self.layout.space(Space::Unindent);
+                self.layout.space(PendingSpace::Unindent);
             }
         }
         // Alloy also adds a comma inside empty parentheses, which it then cannot parse.
         if !call.arguments.is_empty() && !self.same_line(previous, call.close) {
-            self.layout.sign(",").space(Space::Break);
+            self.layout.sign(",").space(PendingSpace::Break);
         }
         self.guessed(call.close);
         self.layout.sign(")");

@@ -6,7 +6,7 @@
 mod number;
 mod printer;
 
-use printer::{Flags, Printer};
+use printer::{FormatFlags, FormatPrinter};
 
 use super::Call;
 use crate::function::{Arguments, FunctionError};
@@ -68,7 +68,7 @@ pub fn sprintf(format: &str, arguments: Vec<Argument>, bytes_max: usize) -> Resu
 
 /// Formats an argument with `%v`.
 pub fn sprint(argument: &Argument) -> String {
-    let mut printer = Printer::new(usize::MAX);
+    let mut printer = FormatPrinter::new(usize::MAX);
     // The only error is the size limit, which is disabled here.
     let _ = printer.print(argument, 'v', 0);
     String::from_utf8_lossy(&printer.out).into_owned()
@@ -84,7 +84,7 @@ struct Sprintf<'a> {
     good_index: bool,
     /// Whether the format uses any explicit argument index.
     reordered: bool,
-    printer: Printer,
+    printer: FormatPrinter,
 }
 
 // === impl Argument ===
@@ -155,7 +155,7 @@ impl<'a> Sprintf<'a> {
             argument: 0,
             good_index: true,
             reordered: false,
-            printer: Printer::new(bytes_max),
+            printer: FormatPrinter::new(bytes_max),
         }
     }
 
@@ -229,8 +229,8 @@ impl<'a> Sprintf<'a> {
         Ok(true)
     }
 
-    fn flags(&mut self) -> Flags {
-        let mut flags = Flags::default();
+    fn flags(&mut self) -> FormatFlags {
+        let mut flags = FormatFlags::default();
         while let Some(byte) = self.format.get(self.at) {
             match byte {
                 b'#' => flags.sharp = true,
@@ -338,7 +338,7 @@ impl<'a> Sprintf<'a> {
     }
 
     fn extra(&mut self) {
-        self.printer.flags = Flags::default();
+        self.printer.flags = FormatFlags::default();
         self.printer.text(b"%!(EXTRA ");
         for (index, argument) in self.arguments.iter().skip(self.argument).enumerate() {
             if index > 0 {

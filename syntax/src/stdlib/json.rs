@@ -9,15 +9,15 @@ pub(super) use reader::{Numbers, parse};
 use crate::value::{Number, Value};
 
 /// A value encoded as JSON.
-pub(super) struct Printed {
+pub(super) struct EncodedJson {
     pub(super) text: String,
     /// Whether the value contains a secret.
     pub(super) secret: bool,
 }
 
 /// Encodes a value like Go's encoder, with sorted keys and with `<`, `>` and `&` escaped.
-pub(super) fn print(value: &Value, bytes_max: usize) -> Result<Printed, String> {
-    let mut printed = Printed {
+pub(super) fn print(value: &Value, bytes_max: usize) -> Result<EncodedJson, String> {
+    let mut printed = EncodedJson {
         text: String::new(),
         secret: false,
     };
@@ -29,7 +29,7 @@ pub(super) fn print(value: &Value, bytes_max: usize) -> Result<Printed, String> 
 const DEPTH_MAX: usize = 256;
 
 fn write(
-    printed: &mut Printed,
+    printed: &mut EncodedJson,
     value: &Value,
     bytes_max: usize,
     depth: usize,

@@ -10,11 +10,11 @@ mod parser;
 use super::{Call, json};
 use crate::function::{Arguments, Budget, FunctionError};
 use crate::value::Value;
-use filter::Filter;
+use filter::PathFilter;
 
 /// One step of a path.
 #[derive(Debug)]
-enum Step {
+enum PathStep {
     /// `$`: the document root.
     Root,
     /// `@`: the current element.
@@ -30,11 +30,11 @@ enum Step {
         end: Option<i64>,
         step: i64,
     },
-    Filter(Box<Filter>),
+    Filter(Box<PathFilter>),
 }
 
 /// The state of a path evaluation.
-struct Search<'a, 'b> {
+struct PathEvaluator<'a, 'b> {
     root: &'a Value,
     budget: &'b Budget,
 }
@@ -48,7 +48,7 @@ pub(super) fn json_path(arguments: &Arguments<'_>) -> Call {
     arguments.budget().take_steps(text.len() / 2)?;
     let root = json::parse(&text, json::Numbers::Exact);
     let root = root.map_err(|error| FunctionError::argument(0, error))?;
-    let search = Search {
+    let search = PathEvaluator {
         root: &root,
         budget: arguments.budget(),
     };
@@ -56,9 +56,9 @@ pub(super) fn json_path(arguments: &Arguments<'_>) -> Call {
     Ok(Value::array(found.into_iter().cloned()))
 }
 
-impl<'a> Search<'a, '_> {
+impl<'a> PathEvaluator<'a, '_> {
     /// Returns all matches of a path, starting at `from`.
-    fn get(&self, from: &'a Value, steps: &[Step]) -> Matches<'a> {
+    fn get(&self, from: &'a Value, steps: &[PathStep]) -> Matches<'a> {
         let mut found = Vec::new();
         if !steps.is_empty() {
             self.step(from, steps, &mut found)?;
@@ -69,7 +69,7 @@ impl<'a> Search<'a, '_> {
     fn step(
         &self,
         at: &'a Value,
-        steps: &[Step],
+        steps: &[PathStep],
         found: &mut Vec<&'a Value>,
     ) -> Result<(), String> {
         self.budget.take_steps(1)?;
@@ -78,14 +78,14 @@ impl<'a> Search<'a, '_> {
             return Ok(());
         };
         match step {
-            Step::Root => self.step(self.root, rest, found),
-            Step::Here => self.step(at, rest, found),
-            Step::Descent if rest.is_empty() => {
+            PathStep::Root => self.step(self.root, rest, found),
+            PathStep::Here => self.step(at, rest, found),
+            PathStep::Descent if rest.is_empty() => {
                 self.everything(at, found)?;
                 found.push(at);
                 Ok(())
             }
-            Step::Descent => {
+            PathStep::Descent => {
                 // Visit the descendants first.
                 for child in children(at).filter(|child| is_container(child)) {
                     self.step(child, steps, found)?;
@@ -116,31 +116,31 @@ impl<'a> Search<'a, '_> {
     }
 
     /// Returns the matches of a single step.
-    fn matches(&self, at: &'a Value, step: &Step) -> Matches<'a> {
+    fn matches(&self, at: &'a Value, step: &PathStep) -> Matches<'a> {
         Ok(match step {
-            Step::Child(name) => match at {
+            PathStep::Child(name) => match at {
                 Value::Object(fields) => fields.get(name).into_iter().collect(),
                 _ => Vec::new(),
             },
-            Step::Nth(index) => {
+            PathStep::Nth(index) => {
                 let list = list(at);
                 nth(list.len(), *index)
                     .and_then(|index| list.get(index))
                     .into_iter()
                     .collect()
             }
-            Step::Wildcard => children(at).collect(),
-            Step::Union(steps) => {
+            PathStep::Wildcard => children(at).collect(),
+            PathStep::Union(steps) => {
                 let parts = steps.iter().map(|step| self.matches(at, step));
                 parts.collect::<Result<Vec<_>, _>>()?.concat()
             }
-            Step::Slice { start, end, step } => {
+            PathStep::Slice { start, end, step } => {
                 let list = list(at);
                 slice(list.len(), *start, *end, *step)
                     .map(|index| &list[index])
                     .collect()
             }
-            Step::Filter(filter) => {
+            PathStep::Filter(filter) => {
                 let mut matching = Vec::new();
                 for child in children(at) {
                     if filter.matches(self, child)? {
@@ -149,7 +149,7 @@ impl<'a> Search<'a, '_> {
                 }
                 matching
             }
-            Step::Root | Step::Here | Step::Descent => Vec::new(),
+            PathStep::Root | PathStep::Here | PathStep::Descent => Vec::new(),
         })
     }
 }
@@ -238,7 +238,7 @@ mod tests {
         let steps = parser::parse(path)?;
         let root = json::parse(SHOP, json::Numbers::Exact)?;
         let budget = Budget::new(Limits::default());
-        let search = Search {
+        let search = PathEvaluator {
             root: &root,
             budget: &budget,
         };

@@ -10,7 +10,7 @@ mod timestamp;
 
 use std::collections::{HashMap, HashSet};
 
-use compose::{Content, Document, Node, NodeId};
+use compose::{NodeContent, NodeId, YamlDocument, YamlNode};
 
 use super::DATA_NESTING_MAX;
 use crate::value::{Object, Value};
@@ -21,16 +21,16 @@ const NODES_MAX: usize = 1_000_000;
 
 /// A decoded value with its size and depth.
 #[derive(Clone)]
-struct Decoded {
+struct DecodedValue {
     value: Value,
     nodes: usize,
     depth: usize,
 }
 
-struct Decoder<'a> {
-    document: &'a Document,
+struct YamlDecoder<'a> {
+    document: &'a YamlDocument,
     /// The decoded anchors, for resolving aliases.
-    known: HashMap<NodeId, Decoded>,
+    known: HashMap<NodeId, DecodedValue>,
     /// The nodes being decoded, for detecting alias cycles.
     open: HashSet<NodeId>,
     nodes: usize,
@@ -38,7 +38,7 @@ struct Decoder<'a> {
     texts: bool,
 }
 
-type Fields = indexmap::IndexMap<String, Decoded>;
+type Fields = indexmap::IndexMap<String, DecodedValue>;
 
 /// Decodes the first document, or returns null if there is none.
 ///
@@ -61,7 +61,7 @@ fn decode(text: &str, texts: bool) -> Result<Value, String> {
     let Some(document) = compose::document(text)? else {
         return Ok(Value::Null);
     };
-    let mut decoder = Decoder {
+    let mut decoder = YamlDecoder {
         document: &document,
         known: HashMap::new(),
         open: HashSet::new(),
@@ -71,16 +71,16 @@ fn decode(text: &str, texts: bool) -> Result<Value, String> {
     Ok(decoder.decode(document.root, 0)?.value)
 }
 
-impl<'a> Decoder<'a> {
-    fn decode(&mut self, id: NodeId, depth: usize) -> Result<Decoded, String> {
+impl<'a> YamlDecoder<'a> {
+    fn decode(&mut self, id: NodeId, depth: usize) -> Result<DecodedValue, String> {
         let node = self.document.node(id);
-        if let Content::Alias(target) = node.content {
+        if let NodeContent::Alias(target) = node.content {
             return self.alias(target, node, depth);
         }
         self.enter(node, depth)?;
         self.open.insert(id);
         let decoded = match &node.content {
-            Content::Scalar(scalar) => {
+            NodeContent::Scalar(scalar) => {
                 let value = scalar::resolve(scalar).map_err(|error| node.error(&error))?;
                 let is_binary = scalar.tag.as_deref() == Some("!!binary");
                 let value = match value {
@@ -89,23 +89,23 @@ impl<'a> Decoder<'a> {
                     _ if self.texts && !is_binary => Value::from(scalar.text.as_str()),
                     value => value,
                 };
-                Decoded::new(value, [])
+                DecodedValue::new(value, [])
             }
-            Content::Sequence(elements) => {
+            NodeContent::Sequence(elements) => {
                 let elements = elements.iter().map(|id| self.decode(*id, depth + 1));
                 let elements = elements.collect::<Result<Vec<_>, _>>()?;
                 let values = elements.iter().map(|element| element.value.clone());
-                Decoded::new(Value::array(values), &elements)
+                DecodedValue::new(Value::array(values), &elements)
             }
-            Content::Mapping(fields) => {
+            NodeContent::Mapping(fields) => {
                 let fields = self.mapping(fields, depth)?;
                 let values = fields
                     .iter()
                     .map(|(key, field)| (key.clone(), field.value.clone()));
                 let object = values.collect::<Object>();
-                Decoded::new(Value::Object(object), fields.values())
+                DecodedValue::new(Value::Object(object), fields.values())
             }
-            Content::Alias(_) => Decoded::new(Value::Null, []),
+            NodeContent::Alias(_) => DecodedValue::new(Value::Null, []),
         };
         self.open.remove(&id);
         // Aliases can create deep nesting from a flat document.
@@ -118,7 +118,12 @@ impl<'a> Decoder<'a> {
         Ok(decoded)
     }
 
-    fn alias(&mut self, target: NodeId, node: &Node, depth: usize) -> Result<Decoded, String> {
+    fn alias(
+        &mut self,
+        target: NodeId,
+        node: &YamlNode,
+        depth: usize,
+    ) -> Result<DecodedValue, String> {
         if self.open.contains(&target) {
             return Err(node.error("the alias refers to an anchor that contains it"));
         }
@@ -169,7 +174,7 @@ impl<'a> Decoder<'a> {
     fn key(&mut self, id: NodeId) -> Result<String, String> {
         let node = self.document.node(id);
         match &self.document.target(id).content {
-            Content::Scalar(scalar) => {
+            NodeContent::Scalar(scalar) => {
                 self.count(1, node)?;
                 Ok(scalar.text.clone())
             }
@@ -186,13 +191,13 @@ impl<'a> Decoder<'a> {
         list_allowed: bool,
     ) -> Result<(), String> {
         let node = self.document.node(id);
-        if let (Content::Sequence(maps), true) = (&node.content, list_allowed) {
+        if let (NodeContent::Sequence(maps), true) = (&node.content, list_allowed) {
             return maps
                 .iter()
                 .try_for_each(|map| self.merge(*map, fields, depth, false));
         }
         let target = self.document.target(id);
-        let Content::Mapping(pairs) = &target.content else {
+        let NodeContent::Mapping(pairs) = &target.content else {
             return Err(node.error("a merge key (`<<`) needs a map, or a list of maps"));
         };
         self.enter(node, depth)?;
@@ -207,14 +212,14 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    fn enter(&mut self, node: &Node, depth: usize) -> Result<(), String> {
+    fn enter(&mut self, node: &YamlNode, depth: usize) -> Result<(), String> {
         if depth >= DATA_NESTING_MAX {
             return Err(too_deep(node));
         }
         self.count(1, node)
     }
 
-    fn count(&mut self, nodes: usize, node: &Node) -> Result<(), String> {
+    fn count(&mut self, nodes: usize, node: &YamlNode) -> Result<(), String> {
         self.nodes = self.nodes.saturating_add(nodes);
         if self.nodes > NODES_MAX {
             return Err(node.error(&format!(
@@ -225,7 +230,7 @@ impl<'a> Decoder<'a> {
     }
 }
 
-fn too_deep(node: &Node) -> String {
+fn too_deep(node: &YamlNode) -> String {
     node.error(&format!(
         "nested too deeply (limit: nesting, {DATA_NESTING_MAX} levels)"
     ))
@@ -233,7 +238,7 @@ fn too_deep(node: &Node) -> String {
 
 // === impl Decoded ===
 
-impl Decoded {
+impl DecodedValue {
     fn new<'a>(value: Value, parts: impl IntoIterator<Item = &'a Self>) -> Self {
         let (mut nodes, mut depth) = (1usize, 0);
         for part in parts {

@@ -15,7 +15,7 @@ pub enum Number {
 }
 
 /// Two numbers converted to the same kind.
-pub(super) enum Pair {
+pub(super) enum NumberPair {
     Uint(u64, u64),
     Int(i64, i64),
     Float(f64, f64),
@@ -62,11 +62,13 @@ impl Number {
         }
     }
 
-    pub(super) fn pair(self, other: Self) -> Pair {
+    pub(super) fn pair(self, other: Self) -> NumberPair {
         match (self, other) {
-            (Self::Float(_), _) | (_, Self::Float(_)) => Pair::Float(self.to_f64(), other.to_f64()),
-            (Self::Int(_), _) | (_, Self::Int(_)) => Pair::Int(self.to_i64(), other.to_i64()),
-            (Self::Uint(a), Self::Uint(b)) => Pair::Uint(a, b),
+            (Self::Float(_), _) | (_, Self::Float(_)) => {
+                NumberPair::Float(self.to_f64(), other.to_f64())
+            }
+            (Self::Int(_), _) | (_, Self::Int(_)) => NumberPair::Int(self.to_i64(), other.to_i64()),
+            (Self::Uint(a), Self::Uint(b)) => NumberPair::Uint(a, b),
         }
     }
 
@@ -82,9 +84,9 @@ impl Number {
 impl PartialEq for Number {
     fn eq(&self, other: &Self) -> bool {
         match self.pair(*other) {
-            Pair::Uint(a, b) => a == b,
-            Pair::Int(a, b) => a == b,
-            Pair::Float(a, b) => a == b,
+            NumberPair::Uint(a, b) => a == b,
+            NumberPair::Int(a, b) => a == b,
+            NumberPair::Float(a, b) => a == b,
         }
     }
 }

@@ -3,7 +3,7 @@
 //! The rules match Alloy's, including its quirks: `&&` and `||` do not short-circuit, integers wrap
 //! on overflow, and an integer raised to a negative power is unchanged.
 
-use super::number::Pair;
+use super::number::NumberPair;
 use super::{Number, OptionalSecret, Secret, Value};
 use crate::token::TokenKind;
 
@@ -174,7 +174,7 @@ fn arithmetic(left: Number, operator: TokenKind, right: Number) -> Result<Value,
         return Err("is zero (division by zero)");
     }
     Ok(match left.pair(right) {
-        Pair::Uint(a, b) => match operator {
+        NumberPair::Uint(a, b) => match operator {
             TokenKind::Add => a.wrapping_add(b).into(),
             TokenKind::Sub => a.wrapping_sub(b).into(),
             TokenKind::Mul => a.wrapping_mul(b).into(),
@@ -183,7 +183,7 @@ fn arithmetic(left: Number, operator: TokenKind, right: Number) -> Result<Value,
             TokenKind::Pow => power(a, b).into(),
             _ => Value::Bool(compare(operator, a.partial_cmp(&b))),
         },
-        Pair::Int(a, b) => match operator {
+        NumberPair::Int(a, b) => match operator {
             TokenKind::Add => a.wrapping_add(b).into(),
             TokenKind::Sub => a.wrapping_sub(b).into(),
             TokenKind::Mul => a.wrapping_mul(b).into(),
@@ -195,7 +195,7 @@ fn arithmetic(left: Number, operator: TokenKind, right: Number) -> Result<Value,
             TokenKind::Pow => a.into(),
             _ => Value::Bool(compare(operator, a.partial_cmp(&b))),
         },
-        Pair::Float(a, b) => match operator {
+        NumberPair::Float(a, b) => match operator {
             TokenKind::Add => (a + b).into(),
             TokenKind::Sub => (a - b).into(),
             TokenKind::Mul => (a * b).into(),

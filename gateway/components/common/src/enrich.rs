@@ -6,7 +6,7 @@ use engine::discovery::Target;
 
 /// Targets indexed by the values of their match labels.
 #[derive(Debug)]
-pub struct Matcher {
+pub struct TargetMatcher {
     /// The names of the match labels on the incoming data.
     names: Vec<String>,
     targets: HashMap<Vec<String>, Target>,
@@ -14,7 +14,7 @@ pub struct Matcher {
     labels: Vec<String>,
 }
 
-impl Matcher {
+impl TargetMatcher {
     /// `match_labels` maps target label names to label names on the incoming data. If several
     /// targets have the same values, the last wins. Targets that lack a value are ignored.
     pub fn new(

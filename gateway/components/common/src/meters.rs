@@ -8,11 +8,11 @@ use prometheus_client::{
 
 /// The `component_id` label.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct Labels {
+pub struct ComponentLabels {
     component_id: String,
 }
 
-impl Labels {
+impl ComponentLabels {
     /// Returns the labels for this component.
     pub fn of(ctx: &ComponentContext) -> Self {
         Self {
@@ -23,14 +23,14 @@ impl Labels {
 
 /// Returns this component's counter in the family `name`.
 pub fn counter(ctx: &ComponentContext, name: &'static str, help: &str) -> Counter {
-    let family: Family<Labels, Counter> = ctx.services().metrics().family(name, help);
-    family.get_or_create(&Labels::of(ctx)).clone()
+    let family: Family<ComponentLabels, Counter> = ctx.services().metrics().family(name, help);
+    family.get_or_create(&ComponentLabels::of(ctx)).clone()
 }
 
 /// Returns this component's gauge in the family `name`.
 pub fn gauge(ctx: &ComponentContext, name: &'static str, help: &str) -> Gauge {
-    let family: Family<Labels, Gauge> = ctx.services().metrics().family(name, help);
-    family.get_or_create(&Labels::of(ctx)).clone()
+    let family: Family<ComponentLabels, Gauge> = ctx.services().metrics().family(name, help);
+    family.get_or_create(&ComponentLabels::of(ctx)).clone()
 }
 
 /// Returns this component's counter of forwarded samples.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use engine::{
-    discovery::{Refresh, TARGETS_MAX, Target},
+    discovery::{DiscoveredTargets, TARGETS_MAX, Target},
     graph::{ComponentContext, Health},
 };
 use tokio::time::{MissedTickBehavior, interval};
@@ -28,7 +28,7 @@ pub trait TargetSink: Send + Sync {
 /// refresh.
 #[derive(Debug)]
 pub(super) struct DiscoveryState {
-    refresh: Arc<Refresh>,
+    refresh: Arc<DiscoveredTargets>,
     /// The last logged error, so that a repeated one is logged only once.
     said: Mutex<Option<String>>,
     ctx: ComponentContext,

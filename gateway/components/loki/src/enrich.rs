@@ -16,7 +16,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use common::enrich::Matcher;
+use common::enrich::TargetMatcher;
 use engine::{
     batch::{Batch, Consumer, Effects, Labels, Loki, Payload, Refusal, Stream},
     discovery::Target,
@@ -47,15 +47,15 @@ pub struct Arguments {
 }
 
 /// The `loki.enrich` component.
-pub type Component = Processing<Enricher>;
+pub type Component = Processing<LogEnricher>;
 
 /// Looks up targets by the match label.
-pub struct Enricher {
-    matcher: Matcher,
+pub struct LogEnricher {
+    matcher: TargetMatcher,
     copies_all: bool,
 }
 
-impl Processor for Enricher {
+impl Processor for LogEnricher {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
@@ -72,7 +72,7 @@ impl Processor for Enricher {
         let match_labels = BTreeMap::from([(arguments.target_match_label.clone(), name.clone())]);
         let copied = &arguments.labels_to_copy;
         Ok(Self {
-            matcher: Matcher::new(&arguments.targets, &match_labels, copied),
+            matcher: TargetMatcher::new(&arguments.targets, &match_labels, copied),
             copies_all: copied.is_empty(),
         })
     }
@@ -99,7 +99,7 @@ impl Processor for Enricher {
     }
 }
 
-impl Enricher {
+impl LogEnricher {
     /// Returns `labels` with the matching target's labels added.
     fn enriched(&self, labels: &Labels) -> Labels {
         let mut enriched = labels.clone();
@@ -133,7 +133,7 @@ mod tests {
             let arguments = common::testing::decode(&text).unwrap();
             let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
             let ctx = ComponentContext::alone("loki.enrich.x", services);
-            let component = Enricher::new(arguments, &ctx).unwrap();
+            let component = LogEnricher::new(arguments, &ctx).unwrap();
             let labels = [("host", "web-1"), ("node", "web-2"), ("rack", "old")];
             component
                 .enriched(&labels.into_iter().collect())

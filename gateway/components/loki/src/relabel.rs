@@ -57,16 +57,16 @@ pub struct Exports {
 }
 
 /// The `loki.relabel` component.
-pub type Component = Processing<Relabel>;
+pub type Component = Processing<LogRelabeler>;
 
 /// The relabeling rules and their metrics.
-pub struct Relabel {
+pub struct LogRelabeler {
     relabeller: Relabeller,
     processed: Counter,
     written: Counter,
 }
 
-impl Processor for Relabel {
+impl Processor for LogRelabeler {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -117,7 +117,7 @@ impl Processor for Relabel {
     }
 }
 
-impl Relabel {
+impl LogRelabeler {
     fn apply(&self, loki: &Loki) -> Loki {
         let mut relabelling = self.relabeller.begin();
         let streams = loki.streams().iter().filter_map(|stream| {

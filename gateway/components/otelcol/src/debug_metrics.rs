@@ -11,13 +11,13 @@ pub struct DebugMetrics {
     pub disable_high_cardinality_metrics: bool,
     /// Level of detail. Accepted for compatibility with Alloy: Corten always exposes all of its
     /// metrics.
-    #[attr(default = Level::Detailed)]
-    pub level: Level,
+    #[attr(default = DetailLevel::Detailed)]
+    pub level: DetailLevel,
 }
 
 /// A level of detail.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Level {
+pub enum DetailLevel {
     /// No metrics.
     #[keyword("none")]
     None,

@@ -16,7 +16,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use common::enrich::Matcher;
+use common::enrich::TargetMatcher;
 use engine::{
     batch::{Batch, Consumer, Effects, Payload, Prometheus, Refusal},
     discovery::Target,
@@ -68,7 +68,7 @@ impl Arguments {
         .to_owned())
     }
 
-    fn matcher(&self) -> Matcher {
+    fn matcher(&self) -> TargetMatcher {
         let name = if self.metrics_match_label.is_empty() {
             &self.target_match_label
         } else {
@@ -80,19 +80,19 @@ impl Arguments {
         } else {
             &self.target_to_metric_match
         };
-        Matcher::new(&self.targets, match_labels, &self.labels_to_copy)
+        TargetMatcher::new(&self.targets, match_labels, &self.labels_to_copy)
     }
 }
 
 /// The `prometheus.enrich` component.
-pub type Component = Processing<Enricher>;
+pub type Component = Processing<SeriesEnricher>;
 
 /// Looks up the target of each series and copies its labels.
-pub struct Enricher {
-    matcher: Matcher,
+pub struct SeriesEnricher {
+    matcher: TargetMatcher,
 }
 
-impl Processor for Enricher {
+impl Processor for SeriesEnricher {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
@@ -128,7 +128,7 @@ impl Processor for Enricher {
 }
 
 /// Adds the labels of the matching target to a series.
-fn enriched(matcher: &Matcher, labels: Labels<'_>) -> Edit {
+fn enriched(matcher: &TargetMatcher, labels: Labels<'_>) -> Edit {
     let mut copied = matcher.labels(|name| Some(labels.get(name))).peekable();
     if copied.peek().is_none() {
         return Edit::Keep;

@@ -16,7 +16,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use common::enrich::Matcher;
+use common::enrich::TargetMatcher;
 use engine::{
     batch::{Batch, Consumer, Effects, Labels, Payload, Profile, Pyroscope, Refusal},
     discovery::Target,
@@ -46,14 +46,14 @@ pub struct Arguments {
 }
 
 /// The `pyroscope.enrich` component.
-pub type Component = Processing<Enricher>;
+pub type Component = Processing<ProfileEnricher>;
 
 /// The targets, by the label that profiles name them with.
-pub struct Enricher {
-    matcher: Matcher,
+pub struct ProfileEnricher {
+    matcher: TargetMatcher,
 }
 
-impl Processor for Enricher {
+impl Processor for ProfileEnricher {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
@@ -69,7 +69,11 @@ impl Processor for Enricher {
         };
         let match_labels = BTreeMap::from([(arguments.target_match_label.clone(), name.clone())]);
         Ok(Self {
-            matcher: Matcher::new(&arguments.targets, &match_labels, &arguments.labels_to_copy),
+            matcher: TargetMatcher::new(
+                &arguments.targets,
+                &match_labels,
+                &arguments.labels_to_copy,
+            ),
         })
     }
 
@@ -95,7 +99,7 @@ impl Processor for Enricher {
     }
 }
 
-impl Enricher {
+impl ProfileEnricher {
     /// Returns the labels merged with those of the matching target.
     fn enriched(&self, labels: &Labels) -> Labels {
         let mut enriched = labels.clone();
@@ -125,7 +129,7 @@ mod tests {
             let arguments = common::testing::decode(&text).unwrap();
             let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
             let ctx = ComponentContext::alone("pyroscope.enrich.x", services);
-            let component = Enricher::new(arguments, &ctx).unwrap();
+            let component = ProfileEnricher::new(arguments, &ctx).unwrap();
             let labels = [("host", "web-1"), ("node", "web-2"), ("zone", "old")];
             let labels = labels.into_iter().collect();
             component.enriched(&labels).to_string()

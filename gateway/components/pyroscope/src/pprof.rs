@@ -26,7 +26,7 @@ const PEEKED_MIN: usize = 4 << 10;
 const RATIO_MAX: u64 = 20;
 
 /// A validated profile.
-pub(super) struct Plain {
+pub(super) struct ValidatedProfile {
     /// The profile without compression.
     pub(super) bytes: Bytes,
     /// When it was taken, in nanoseconds since 1970; 0 if it does not say.
@@ -39,7 +39,7 @@ pub(super) struct Plain {
 ///
 /// # Errors
 /// If it is malformed or too large, or the memory budget is exhausted.
-pub(super) fn open(profile: &Bytes, memory: &MemoryBudget) -> Result<Plain, Refusal> {
+pub(super) fn open(profile: &Bytes, memory: &MemoryBudget) -> Result<ValidatedProfile, Refusal> {
     let codec = if profile.starts_with(GZIP) {
         Codec::Gzip
     } else {
@@ -50,7 +50,7 @@ pub(super) fn open(profile: &Bytes, memory: &MemoryBudget) -> Result<Plain, Refu
     let bytes = plain.map_err(|error| share.undo(&error))?.bytes;
     let time = protos::pprof::check(&bytes)
         .map_err(|malformed| Refusal::invalid("malformed", malformed.to_string()))?;
-    Ok(Plain {
+    Ok(ValidatedProfile {
         bytes,
         time,
         _share: share,

@@ -58,10 +58,10 @@ pub struct Exports {
 }
 
 /// The `pyroscope.relabel` component.
-pub type Component = Processing<Relabel>;
+pub type Component = Processing<ProfileRelabeler>;
 
 /// The relabeling rules and their metrics.
-pub struct Relabel {
+pub struct ProfileRelabeler {
     relabeller: Relabeller,
     processed: Counter,
     written: Counter,
@@ -69,7 +69,7 @@ pub struct Relabel {
     known: Gauge,
 }
 
-impl Processor for Relabel {
+impl Processor for ProfileRelabeler {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -136,7 +136,7 @@ impl Processor for Relabel {
     }
 }
 
-impl Relabel {
+impl ProfileRelabeler {
     fn apply(&self, pyroscope: &Pyroscope) -> Vec<Profile> {
         let mut relabelling = self.relabeller.begin();
         let profiles = pyroscope.profiles().iter().filter_map(|profile| {

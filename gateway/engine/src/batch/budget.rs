@@ -21,11 +21,11 @@ const SHARE_OF_FREE: u64 = 3;
 /// The number of bytes that all data in flight may use. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
-    shared: Arc<Shared>,
+    shared: Arc<BudgetState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct BudgetState {
     limit: AtomicU64,
     used: AtomicU64,
     /// Bytes reserved by each tenant. Tenants without a reservation have no entry.
@@ -35,7 +35,7 @@ struct Shared {
 impl MemoryBudget {
     /// Creates a budget of `limit_bytes`.
     pub fn new(limit_bytes: u64) -> Self {
-        let shared = Shared {
+        let shared = BudgetState {
             limit: AtomicU64::new(limit_bytes),
             used: AtomicU64::new(0),
             tenants: Mutex::default(),
@@ -49,7 +49,7 @@ impl MemoryBudget {
     ///
     /// # Errors
     /// If fewer bytes are free. Nothing is reserved in that case.
-    pub fn reserve(&self, bytes: u64) -> Result<Reservation, Exhausted> {
+    pub fn reserve(&self, bytes: u64) -> Result<Reservation, BudgetExhausted> {
         let mut reservation = self.empty_reservation(None);
         reservation.grow(bytes)?;
         Ok(reservation)
@@ -80,21 +80,21 @@ impl MemoryBudget {
         self.shared.used.load(Ordering::Relaxed)
     }
 
-    fn charge(&self, bytes: u64) -> Result<(), Exhausted> {
+    fn charge(&self, bytes: u64) -> Result<(), BudgetExhausted> {
         let limit = self.limit();
         let fits = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= limit);
         self.shared
             .used
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits)
             .map(|_| ())
-            .map_err(|used| Exhausted {
+            .map_err(|used| BudgetExhausted {
                 wanted: bytes,
                 free: limit.saturating_sub(used),
             })
     }
 
     /// Charges `bytes` to a tenant, for a reservation that already holds `own` bytes.
-    fn charge_tenant(&self, tenant: &Tenant, own: u64, bytes: u64) -> Result<(), Exhausted> {
+    fn charge_tenant(&self, tenant: &Tenant, own: u64, bytes: u64) -> Result<(), BudgetExhausted> {
         let mut tenants = self.tenants();
         let held = tenants.get(tenant).copied().unwrap_or_default();
         // A tenant's only request is exempt, so that every request that fits the budget can
@@ -105,7 +105,7 @@ impl MemoryBudget {
             let allowed =
                 free.saturating_mul(SHARE_OF_FREE).saturating_sub(held) / (SHARE_OF_FREE + 1);
             if bytes > allowed {
-                return Err(Exhausted {
+                return Err(BudgetExhausted {
                     wanted: bytes,
                     free: allowed,
                 });
@@ -135,14 +135,14 @@ impl MemoryBudget {
 
 /// A reservation did not fit into the available memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Exhausted {
+pub struct BudgetExhausted {
     /// Bytes requested.
     pub wanted: u64,
     /// Bytes that were available.
     pub free: u64,
 }
 
-impl std::fmt::Display for Exhausted {
+impl std::fmt::Display for BudgetExhausted {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { wanted, free } = self;
         write!(
@@ -152,7 +152,7 @@ impl std::fmt::Display for Exhausted {
     }
 }
 
-impl std::error::Error for Exhausted {}
+impl std::error::Error for BudgetExhausted {}
 
 /// Reserved memory, released on drop.
 #[derive(Debug)]
@@ -167,7 +167,7 @@ impl Reservation {
     ///
     /// # Errors
     /// If they are not available. The reservation is unchanged in that case.
-    pub fn grow(&mut self, bytes: u64) -> Result<(), Exhausted> {
+    pub fn grow(&mut self, bytes: u64) -> Result<(), BudgetExhausted> {
         match &self.tenant {
             Some(tenant) if bytes > 0 => self.budget.charge_tenant(tenant, self.bytes, bytes)?,
             _ => self.budget.charge(bytes)?,
@@ -207,7 +207,7 @@ mod tests {
         let mut first = budget.reserve(60).unwrap();
         assert_eq!(
             budget.reserve(41).unwrap_err(),
-            Exhausted {
+            BudgetExhausted {
                 wanted: 41,
                 free: 40
             }

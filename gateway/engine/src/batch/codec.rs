@@ -11,7 +11,7 @@ use std::{fmt, str::FromStr};
 
 use bytes::Bytes;
 
-use super::Exhausted;
+use super::BudgetExhausted;
 
 /// First bytes of every framed snappy stream.
 const SNAPPY_STREAM: &[u8] = b"\xff\x06\x00\x00sNaPpY";
@@ -39,7 +39,7 @@ pub enum Codec {
 
 /// A decompressed body.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Inflated {
+pub struct DecompressedBody {
     /// The uncompressed bytes.
     pub bytes: Bytes,
     /// Whether every receiver that supports the codec can read the compressed body. Some read only
@@ -165,8 +165,8 @@ impl Codec {
         self,
         body: &Bytes,
         limit: u64,
-        admit: &mut dyn FnMut(u64) -> Result<(), Exhausted>,
-    ) -> Result<Inflated, CodecError> {
+        admit: &mut dyn FnMut(u64) -> Result<(), BudgetExhausted>,
+    ) -> Result<DecompressedBody, CodecError> {
         inflate::inflate(self, body, limit, admit)
     }
 }
@@ -219,11 +219,11 @@ pub enum CodecError {
         reason: &'static str,
     },
     /// Not enough memory is available.
-    Exhausted(Exhausted),
+    Exhausted(BudgetExhausted),
 }
 
-impl From<Exhausted> for CodecError {
-    fn from(exhausted: Exhausted) -> Self {
+impl From<BudgetExhausted> for CodecError {
+    fn from(exhausted: BudgetExhausted) -> Self {
         Self::Exhausted(exhausted)
     }
 }
@@ -389,7 +389,7 @@ mod tests {
     fn memory_is_reserved_before_allocation() {
         for codec in compressing() {
             let packed = codec.compress(&sample(300_000));
-            let none = Exhausted { wanted: 1, free: 0 };
+            let none = BudgetExhausted { wanted: 1, free: 0 };
             let answer = codec.inflate(&packed, 1 << 20, &mut |_| Err(none));
             assert_eq!(answer.err(), Some(CodecError::Exhausted(none)), "{codec}");
         }

@@ -18,7 +18,7 @@ mod queue_key;
 mod signal;
 mod tenant;
 
-pub use budget::{Exhausted, MemoryBudget, Reservation};
+pub use budget::{BudgetExhausted, MemoryBudget, Reservation};
 pub use codec::{Codec, CodecError};
 pub use consumer::{ConsumeFuture, Consumer, QueueRole, Refusal, RefusalKind, Staged};
 pub use effects::{Dropped, Effects, With};

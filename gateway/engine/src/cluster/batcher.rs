@@ -82,9 +82,9 @@ mod tests {
 
     /// The size, or `None` if cancelled.
     #[derive(Debug, PartialEq)]
-    struct Item(Option<usize>);
+    struct BatchedItem(Option<usize>);
 
-    impl Batchable for Item {
+    impl Batchable for BatchedItem {
         fn bytes(&self) -> usize {
             self.0.unwrap_or_default()
         }
@@ -94,7 +94,7 @@ mod tests {
         }
     }
 
-    fn sizes(batch: Option<Vec<Item>>) -> Vec<usize> {
+    fn sizes(batch: Option<Vec<BatchedItem>>) -> Vec<usize> {
         batch
             .into_iter()
             .flatten()
@@ -106,24 +106,24 @@ mod tests {
     fn requests_queue_only_at_the_call_limit() {
         let mut batcher = RequestBatcher::default();
         for size in 0..CALLS_MAX {
-            assert_eq!(sizes(batcher.add(Item(Some(size)))), [size]);
+            assert_eq!(sizes(batcher.add(BatchedItem(Some(size)))), [size]);
         }
         for size in 10..13 {
-            assert_eq!(batcher.add(Item(Some(size))), None);
+            assert_eq!(batcher.add(BatchedItem(Some(size))), None);
         }
         assert_eq!(sizes(batcher.next()), [10, 11, 12]);
         for _ in 0..CALLS_MAX {
             assert_eq!(batcher.next(), None);
         }
-        assert_eq!(sizes(batcher.add(Item(Some(1)))), [1]);
+        assert_eq!(sizes(batcher.add(BatchedItem(Some(1)))), [1]);
     }
 
     #[test]
     fn batch_is_bounded_and_skips_cancelled_requests() {
         let mut batcher = RequestBatcher::default();
-        let busy = |batcher: &mut RequestBatcher<Item>| {
+        let busy = |batcher: &mut RequestBatcher<BatchedItem>| {
             while batcher.calls < CALLS_MAX {
-                assert!(batcher.add(Item(Some(1))).is_some());
+                assert!(batcher.add(BatchedItem(Some(1))).is_some());
             }
         };
         busy(&mut batcher);
@@ -134,7 +134,7 @@ mod tests {
             Some(1),
             Some(2 * BYTES_MAX),
         ] {
-            assert_eq!(batcher.add(Item(size)), None);
+            assert_eq!(batcher.add(BatchedItem(size)), None);
         }
         assert_eq!(sizes(batcher.next()), [BYTES_MAX - 1, 1]);
         assert_eq!(sizes(batcher.next()), [1]);
@@ -144,7 +144,7 @@ mod tests {
             "an oversized request is sent alone"
         );
         for _ in 0..=REQUESTS_MAX {
-            assert_eq!(batcher.add(Item(Some(1))), None);
+            assert_eq!(batcher.add(BatchedItem(Some(1))), None);
         }
         assert_eq!(sizes(batcher.next()).len(), REQUESTS_MAX);
         assert_eq!(sizes(batcher.next()).len(), 1);

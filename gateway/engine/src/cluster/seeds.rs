@@ -15,13 +15,13 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The addresses at which to look for members (`--cluster.join-addresses`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seeds {
-    seeds: Vec<Seed>,
+    seeds: Vec<JoinAddress>,
     /// The default port.
     port: u16,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Seed {
+enum JoinAddress {
     /// A host name or IP address with an optional port. Falls back to SRV records.
     Any(String, Option<u16>),
     /// The A and AAAA records of a name.
@@ -60,7 +60,7 @@ impl Seeds {
         let mut errors = Vec::new();
         for seed in &self.seeds {
             let looked = match seed {
-                Seed::File(path) => self.in_file(path, &mut errors).await,
+                JoinAddress::File(path) => self.in_file(path, &mut errors).await,
                 seed => self.of(seed).await,
             };
             match looked {
@@ -71,15 +71,17 @@ impl Seeds {
         (found.into_iter().collect(), errors)
     }
 
-    async fn of(&self, seed: &Seed) -> Result<Vec<SocketAddr>, String> {
+    async fn of(&self, seed: &JoinAddress) -> Result<Vec<SocketAddr>, String> {
         match seed {
-            Seed::Any(host, port) => match addresses(host, port.unwrap_or(self.port)).await {
-                Err(error) if port.is_none() => services(host).await.map_err(|_| error),
-                found => found,
-            },
-            Seed::Addresses(host, port) => addresses(host, port.unwrap_or(self.port)).await,
-            Seed::Services(name) => services(name).await,
-            Seed::File(path) => Err(format!(
+            JoinAddress::Any(host, port) => {
+                match addresses(host, port.unwrap_or(self.port)).await {
+                    Err(error) if port.is_none() => services(host).await.map_err(|_| error),
+                    found => found,
+                }
+            }
+            JoinAddress::Addresses(host, port) => addresses(host, port.unwrap_or(self.port)).await,
+            JoinAddress::Services(name) => services(name).await,
+            JoinAddress::File(path) => Err(format!(
                 "cannot include {} from another address file",
                 path.display()
             )),
@@ -118,7 +120,7 @@ impl Seeds {
     }
 }
 
-fn seed(text: &str) -> Result<Seed, String> {
+fn seed(text: &str) -> Result<JoinAddress, String> {
     let (prefix, rest) = text.split_once('+').unwrap_or(("", text));
     if rest.is_empty() {
         return Err(format!("{text:?} has no host"));
@@ -126,14 +128,14 @@ fn seed(text: &str) -> Result<Seed, String> {
     Ok(match prefix {
         "" => {
             let (host, port) = split(rest)?;
-            Seed::Any(host, port)
+            JoinAddress::Any(host, port)
         }
         "dns" => {
             let (host, port) = split(rest)?;
-            Seed::Addresses(host, port)
+            JoinAddress::Addresses(host, port)
         }
-        "dnssrv" | "dnssrvnoa" => Seed::Services(split(rest)?.0),
-        "file" => Seed::File(rest.into()),
+        "dnssrv" | "dnssrvnoa" => JoinAddress::Services(split(rest)?.0),
+        "file" => JoinAddress::File(rest.into()),
         other => {
             return Err(format!(
                 "{text:?} has the unknown prefix {other:?}: expected dns+, dnssrv+, dnssrvnoa+ \
@@ -196,7 +198,7 @@ mod tests {
 
     #[test]
     fn parses_alloy_address_forms() {
-        let any = |host: &str, port| Seed::Any(host.to_owned(), port);
+        let any = |host: &str, port| JoinAddress::Any(host.to_owned(), port);
         let seeds =
             parse("a, b:7946,10.0.0.1,[::1]:7946,::1,dns+c:1,dnssrv+_x._udp.d,file+/etc/m,");
         assert_eq!(
@@ -207,9 +209,9 @@ mod tests {
                 any("10.0.0.1", None),
                 any("::1", Some(7946)),
                 any("::1", None),
-                Seed::Addresses("c".to_owned(), Some(1)),
-                Seed::Services("_x._udp.d".to_owned()),
-                Seed::File("/etc/m".into()),
+                JoinAddress::Addresses("c".to_owned(), Some(1)),
+                JoinAddress::Services("_x._udp.d".to_owned()),
+                JoinAddress::File("/etc/m".into()),
             ]
         );
         assert!(parse("").unwrap().is_empty());

@@ -14,7 +14,7 @@ const KEYS_MAX: usize = 10_000;
 
 /// Counts processed bytes. Cheap to clone. The default value counts nothing.
 #[derive(Clone, Debug, Default)]
-pub struct Workload(Option<Arc<Mutex<Windows>>>);
+pub struct Workload(Option<Arc<Mutex<LoadWindows>>>);
 
 /// Counts the processed bytes of one key.
 #[derive(Clone, Debug)]
@@ -26,13 +26,13 @@ pub struct LoadMeter {
 /// The current and the previous window. Two are averaged so that once-a-minute scrapes are always
 /// included.
 #[derive(Debug, Default)]
-struct Windows {
-    present: Window,
-    last: Window,
+struct LoadWindows {
+    present: LoadWindow,
+    last: LoadWindow,
 }
 
 #[derive(Debug, Default)]
-struct Window {
+struct LoadWindow {
     bytes: u64,
     keys: HashMap<RingKey, u64>,
 }
@@ -70,7 +70,7 @@ impl Workload {
     pub(super) fn turn(&self, window: Duration) -> Work {
         let mut work = Work::default();
         self.with(|windows| {
-            let Windows { present, last } = windows;
+            let LoadWindows { present, last } = windows;
             let seconds = (2 * window).as_secs_f64();
             let rate = |bytes: u64| (bytes as f64 / seconds) as u64;
             let bytes = present.bytes + last.bytes;
@@ -94,7 +94,7 @@ impl Workload {
         work
     }
 
-    fn with(&self, action: impl FnOnce(&mut Windows)) {
+    fn with(&self, action: impl FnOnce(&mut LoadWindows)) {
         if let Some(windows) = &self.0 {
             action(&mut windows.lock().unwrap_or_else(PoisonError::into_inner));
         }

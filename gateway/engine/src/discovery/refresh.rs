@@ -7,11 +7,11 @@ use super::Target;
 
 /// The most recently discovered targets.
 #[derive(Debug, Default)]
-pub struct Refresh {
+pub struct DiscoveredTargets {
     targets: Mutex<Vec<Target>>,
 }
 
-impl Refresh {
+impl DiscoveredTargets {
     /// The targets to export.
     pub fn targets(&self) -> Vec<Target> {
         self.lock().clone()
@@ -42,7 +42,7 @@ mod tests {
     #[test]
     fn order_and_duplicates_are_not_a_change() {
         let target = |address: &str| Target::new([("__address__", address)]);
-        let refresh = Refresh::default();
+        let refresh = DiscoveredTargets::default();
         assert!(!refresh.take(Vec::new()));
         assert!(refresh.take(vec![target("b"), target("a")]));
         assert!(!refresh.take(vec![target("a"), target("b"), target("a")]));

@@ -5,17 +5,17 @@ use std::{any::Any, collections::BTreeMap, fmt};
 use protos::prometheus::LabelSet;
 use syntax::{CapsuleValue, FromValue, Object, ToValue, Value, ValueError};
 
-use super::TextMap;
+use super::StringMap;
 
 /// The labels of one target, sorted by name. Cheap to clone, so that ten thousand of them can pass
 /// through several components.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Target(TextMap);
+pub struct Target(StringMap);
 
 impl Target {
     /// Creates a target. If a label name is repeated, the last value wins.
     pub fn new<N: AsRef<str>, V: AsRef<str>>(labels: impl IntoIterator<Item = (N, V)>) -> Self {
-        Self(TextMap::new(labels))
+        Self(StringMap::new(labels))
     }
 
     /// Creates a target from a label set.
@@ -89,8 +89,10 @@ impl FromValue for Target {
         {
             return Ok(target.clone());
         }
-        let labels = BTreeMap::<String, Label>::from_value(value)?;
-        let labels = labels.into_iter().map(|(name, Label(value))| (name, value));
+        let labels = BTreeMap::<String, LabelValue>::from_value(value)?;
+        let labels = labels
+            .into_iter()
+            .map(|(name, LabelValue(value))| (name, value));
         Ok(Self::new(labels))
     }
 
@@ -107,9 +109,9 @@ impl ToValue for Target {
 
 /// A label value, formatted from any value as Go would. Targets often come from decoded JSON or
 /// YAML.
-struct Label(String);
+struct LabelValue(String);
 
-impl FromValue for Label {
+impl FromValue for LabelValue {
     fn from_value(value: &Value) -> Result<Self, ValueError> {
         let inner = |value: &Value| Self::from_value(value).map(|label| label.0);
         Ok(Self(match value {

@@ -5,7 +5,7 @@ use std::{future::Future, sync::Arc};
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
 
-use super::{ComponentError, Health, HealthReport, HealthState, Port, export::Publisher};
+use super::{ComponentError, Health, HealthReport, HealthState, Port, export::ExportPublisher};
 use crate::{batch::Consumer, services::Services};
 
 /// A type of component.
@@ -90,7 +90,7 @@ pub struct ComponentContext {
     pub(super) id: Arc<str>,
     pub(super) services: Services,
     pub(super) port: Arc<Port>,
-    pub(super) publisher: Publisher,
+    pub(super) publisher: ExportPublisher,
     pub(super) health: HealthReport,
 }
 
@@ -99,7 +99,7 @@ impl ComponentContext {
     pub fn alone(id: &str, services: Services) -> Self {
         let id: Arc<str> = id.into();
         let port = Arc::new(Port::new(id.clone(), &services));
-        let (publisher, _) = Publisher::new(Arc::default());
+        let (publisher, _) = ExportPublisher::new(Arc::default());
         Self {
             id,
             services,

@@ -13,15 +13,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Component, ComponentContext, ComponentError, Health,
-    definition::Instance,
+    definition::ComponentInstance,
     supervise::{PAUSE_MAX, PAUSE_MIN},
 };
 use crate::{batch::Consumer, boxed};
 
 /// A placeholder for a component without exports that cannot be built yet.
-pub(super) struct DeferredComponent<C: Component>(Arc<Waiting<C>>);
+pub(super) struct DeferredComponent<C: Component>(Arc<PendingBuild<C>>);
 
-struct Waiting<C: Component> {
+struct PendingBuild<C: Component> {
     arguments: C::Arguments,
     ctx: ComponentContext,
     made: OnceLock<Arc<C>>,
@@ -29,7 +29,7 @@ struct Waiting<C: Component> {
 
 impl<C: Component> DeferredComponent<C> {
     pub(super) fn new(arguments: C::Arguments, ctx: ComponentContext) -> Self {
-        Self(Arc::new(Waiting {
+        Self(Arc::new(PendingBuild {
             arguments,
             ctx,
             made: OnceLock::new(),
@@ -37,7 +37,7 @@ impl<C: Component> DeferredComponent<C> {
     }
 }
 
-impl<C: Component> Waiting<C> {
+impl<C: Component> PendingBuild<C> {
     /// Waits until the component can be built. Returns `None` if it is stopped first.
     async fn component(&self, stop: &CancellationToken) -> Option<Arc<C>> {
         if self.made.get().is_none() {
@@ -75,7 +75,7 @@ async fn retry_build(
     Some(())
 }
 
-impl<C: Component> Instance for DeferredComponent<C> {
+impl<C: Component> ComponentInstance for DeferredComponent<C> {
     fn exports(&self) -> Value {
         Value::Object(Object::default())
     }

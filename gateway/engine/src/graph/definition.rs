@@ -6,7 +6,7 @@ use syntax::{Decoder, Field, Object, Schema, Value, ast::Body};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Component, ComponentContext, ComponentError, Fetch, Import, Part, TargetsDown,
+    Component, ComponentContext, ComponentError, Fetch, Import, TargetsDown, TestRole,
     deferred::DeferredComponent,
     import::{self, Read},
 };
@@ -36,7 +36,7 @@ impl Stability {
 
 /// Whether blocks of a type have a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Label {
+pub enum LabelRequirement {
     /// A component: any number of labelled blocks.
     Required,
     /// A configuration block such as `logging`: at most one, without a label.
@@ -51,13 +51,13 @@ pub struct Definition {
     /// The stability level.
     pub stability: Stability,
     /// Whether its blocks have labels.
-    pub label: Label,
+    pub label: LabelRequirement,
     /// The schema of its arguments.
     pub arguments: fn() -> &'static Schema,
     /// The schema of its exports.
     pub exports: fn() -> &'static Schema,
     /// Its behaviour under `corten test`. The default does no I/O.
-    pub part: Part,
+    pub part: TestRole,
     pub(super) decode: fn(&Body, &mut Decoder<'_>) -> Option<Box<dyn Arguments>>,
     /// Set if it must fetch its exports before its dependents can be built.
     pub(super) open: Option<Open>,
@@ -83,10 +83,10 @@ impl Definition {
         Self {
             name,
             stability,
-            label: Label::Required,
+            label: LabelRequirement::Required,
             arguments: <C::Arguments as syntax::Arguments>::schema,
             exports: <C::Exports as syntax::Exports>::schema,
-            part: Part::Stands,
+            part: TestRole::Stands,
             decode: decode::<C>,
             open: None,
             read: None,
@@ -117,7 +117,7 @@ impl Definition {
     #[must_use]
     pub const fn runs_in_tests(self) -> Self {
         Self {
-            part: Part::Runs,
+            part: TestRole::Runs,
             ..self
         }
     }
@@ -127,7 +127,7 @@ impl Definition {
     #[must_use]
     pub const fn serves_in_tests(self) -> Self {
         Self {
-            part: Part::Serves,
+            part: TestRole::Serves,
             ..self
         }
     }
@@ -143,7 +143,7 @@ impl Definition {
     /// Defines a configuration block, which may appear at most once.
     pub const fn block<C: Component>(name: &'static str, stability: Stability) -> Self {
         Self {
-            label: Label::None,
+            label: LabelRequirement::None,
             ..Self::component::<C>(name, stability)
         }
     }
@@ -180,7 +180,7 @@ impl fmt::Debug for Definition {
 
 fn decode<C: Component>(body: &Body, decoder: &mut Decoder<'_>) -> Option<Box<dyn Arguments>> {
     let arguments = <C::Arguments as syntax::Arguments>::decode(body, decoder)?;
-    Some(Box::new(Decoded::<C>(arguments)))
+    Some(Box::new(DecodedArguments::<C>(arguments)))
 }
 
 /// The decoded arguments of any component.
@@ -189,23 +189,23 @@ pub(super) trait Arguments: Send + Sync {
     fn equals(&self, other: &dyn Arguments) -> bool;
 
     /// Builds the component.
-    fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn Instance>, ComponentError>;
+    fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn ComponentInstance>, ComponentError>;
 
     /// Creates a placeholder that builds the component later.
-    fn late(&self, ctx: ComponentContext) -> Arc<dyn Instance>;
+    fn late(&self, ctx: ComponentContext) -> Arc<dyn ComponentInstance>;
 
     fn as_any(&self) -> &dyn Any;
 }
 
-struct Decoded<C: Component>(C::Arguments);
+struct DecodedArguments<C: Component>(C::Arguments);
 
 /// Downcasts arguments to those of `C`.
 pub(super) fn decoded<C: Component>(arguments: &dyn Arguments) -> Option<&C::Arguments> {
-    let decoded = arguments.as_any().downcast_ref::<Decoded<C>>()?;
+    let decoded = arguments.as_any().downcast_ref::<DecodedArguments<C>>()?;
     Some(&decoded.0)
 }
 
-impl<C: Component> Arguments for Decoded<C> {
+impl<C: Component> Arguments for DecodedArguments<C> {
     fn equals(&self, other: &dyn Arguments) -> bool {
         other
             .as_any()
@@ -213,11 +213,14 @@ impl<C: Component> Arguments for Decoded<C> {
             .is_some_and(|other| self.0 == other.0)
     }
 
-    fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn Instance>, ComponentError> {
-        Ok(Arc::new(Built(Arc::new(C::build(self.0.clone(), ctx)?))))
+    fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn ComponentInstance>, ComponentError> {
+        Ok(Arc::new(BuiltComponent(Arc::new(C::build(
+            self.0.clone(),
+            ctx,
+        )?))))
     }
 
-    fn late(&self, ctx: ComponentContext) -> Arc<dyn Instance> {
+    fn late(&self, ctx: ComponentContext) -> Arc<dyn ComponentInstance> {
         Arc::new(DeferredComponent::<C>::new(self.0.clone(), ctx))
     }
 
@@ -231,7 +234,7 @@ pub(super) type Open = fn(&dyn Arguments, ComponentContext) -> Opened;
 
 /// The future of an initial fetch.
 pub(super) type Opened =
-    Pin<Box<dyn Future<Output = Result<Arc<dyn Instance>, ComponentError>> + Send>>;
+    Pin<Box<dyn Future<Output = Result<Arc<dyn ComponentInstance>, ComponentError>> + Send>>;
 
 fn open<C: Fetch>(arguments: &dyn Arguments, ctx: ComponentContext) -> Opened {
     let built = decoded::<C>(arguments)
@@ -240,12 +243,12 @@ fn open<C: Fetch>(arguments: &dyn Arguments, ctx: ComponentContext) -> Opened {
     Box::pin(async move {
         let component = Arc::new(built?);
         component.fetch().await?;
-        Ok(Arc::new(Built(component)) as Arc<dyn Instance>)
+        Ok(Arc::new(BuiltComponent(component)) as Arc<dyn ComponentInstance>)
     })
 }
 
 /// A built component of any type.
-pub(super) trait Instance: Send + Sync {
+pub(super) trait ComponentInstance: Send + Sync {
     fn exports(&self) -> Value;
     fn debug_info(&self) -> Vec<(&'static str, Object)>;
     fn consumer(&self) -> Option<Arc<dyn Consumer>>;
@@ -264,9 +267,9 @@ pub(super) trait Instance: Send + Sync {
     }
 }
 
-pub(super) struct Built<C>(pub(super) Arc<C>);
+pub(super) struct BuiltComponent<C>(pub(super) Arc<C>);
 
-impl<C: Component> Instance for Built<C> {
+impl<C: Component> ComponentInstance for BuiltComponent<C> {
     fn exports(&self) -> Value {
         syntax::Exports::to_object(&self.0.exports())
     }

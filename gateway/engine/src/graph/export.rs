@@ -13,7 +13,7 @@ use tokio::{sync::mpsc, time::Instant};
 
 /// A component's new exports.
 #[derive(Debug)]
-pub(super) struct Published {
+pub(super) struct PublishedExports {
     pub(super) id: Arc<str>,
     /// The instance that published them.
     pub(super) instance: u64,
@@ -24,16 +24,18 @@ pub(super) struct Published {
 
 /// The sending half of the channel to the engine.
 #[derive(Clone, Debug)]
-pub(super) struct Publisher {
-    sender: mpsc::UnboundedSender<Published>,
+pub(super) struct ExportPublisher {
+    sender: mpsc::UnboundedSender<PublishedExports>,
     instance: u64,
     last: Arc<AtomicU64>,
     waiting: Arc<AtomicU64>,
 }
 
-impl Publisher {
+impl ExportPublisher {
     /// Creates a publisher that counts unprocessed updates in `waiting`.
-    pub(super) fn new(waiting: Arc<AtomicU64>) -> (Self, mpsc::UnboundedReceiver<Published>) {
+    pub(super) fn new(
+        waiting: Arc<AtomicU64>,
+    ) -> (Self, mpsc::UnboundedReceiver<PublishedExports>) {
         let (sender, receiver) = mpsc::unbounded_channel();
         let (instance, last) = (0, Arc::default());
         let publisher = Self {
@@ -62,7 +64,7 @@ impl Publisher {
     pub(super) fn publish(&self, id: &Arc<str>, exports: Value) {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         // If the engine is gone, so are the dependents.
-        let _ = self.sender.send(Published {
+        let _ = self.sender.send(PublishedExports {
             id: id.clone(),
             instance: self.instance,
             exports,

@@ -27,7 +27,7 @@ impl Fanout {
     /// Attributes the output to a component.
     pub fn of(mut self, ctx: &ComponentContext) -> Self {
         if !self.is_empty() {
-            ctx.port.hands_on();
+            ctx.port.mark_forwarding();
         }
         self.origin = Some(ctx.port.clone());
         self

@@ -8,17 +8,17 @@
 //!      --build--> instances --swap--> running components, joined by ports
 //! ```
 
+mod builder;
 mod component;
 mod deferred;
 mod definition;
-mod draft;
 mod engine;
 mod error;
 mod export;
 mod fanout;
 mod health;
 mod import;
-mod meters;
+mod metrics;
 mod module;
 mod node;
 mod plan;
@@ -29,11 +29,11 @@ mod scope;
 mod supervise;
 mod test_mode;
 
+pub use builder::structural;
 pub use component::{Component, ComponentContext, Fetch, TargetsDown};
-pub use definition::{Definition, Label, Stability, block, component};
-pub use draft::structural;
+pub use definition::{Definition, LabelRequirement, Stability, block, component};
 pub use engine::{
-    Engine, NodeDetail, NodeKind, NodeValues, NodeView, Reloaded, Written, checking_library,
+    BlockSource, Engine, NodeDetail, NodeKind, NodeValues, NodeView, Reloaded, checking_library,
     standard_library,
 };
 pub use error::{ComponentError, ErrorContext};
@@ -42,5 +42,5 @@ pub use health::{Health, HealthReport, HealthState};
 pub use import::{Import, Module};
 pub use port::{ConsumerHandle, Port, Tap};
 pub use processor::{Processing, Processor};
-pub use registry::{ComponentRegistry, Known, STRUCTURAL};
-pub use test_mode::{Part, TestMode};
+pub use registry::{AlloyComponent, ComponentRegistry, STRUCTURAL};
+pub use test_mode::{TestMode, TestRole};

@@ -10,20 +10,20 @@ use tokio::sync::watch;
 
 use super::{
     ComponentContext, Definition, Health, HealthReport, Port,
-    definition::{Arguments, Instance},
-    export::Publisher,
-    plan::{Kind, PlannedNode},
-    supervise::{Start, Task},
+    definition::{Arguments, ComponentInstance},
+    export::ExportPublisher,
+    plan::{BlockKind, PlannedNode},
+    supervise::{ComponentTask, StartState},
 };
 use crate::services::Services;
 
 /// A node that runs, or is about to.
-pub(super) struct Node {
+pub(super) struct GraphNode {
     pub(super) planned: PlannedNode,
     pub(super) exports: Value,
     pub(super) health: HealthReport,
     /// The component, or `None` if the node is only a value.
-    pub(super) work: Option<Work>,
+    pub(super) work: Option<NodeRuntime>,
     /// Whether its inputs have changed in a way that needs a graph change.
     pub(super) stale: bool,
     /// An import's new content that has not been applied yet.
@@ -31,13 +31,13 @@ pub(super) struct Node {
 }
 
 /// A node's component instance and task.
-pub(super) struct Work {
+pub(super) struct NodeRuntime {
     pub(super) arguments: Box<dyn Arguments>,
-    pub(super) instance: Arc<dyn Instance>,
+    pub(super) instance: Arc<dyn ComponentInstance>,
     /// The instance number. Exports from other instances are ignored.
     pub(super) number: u64,
     pub(super) port: Arc<Port>,
-    pub(super) task: Option<Task>,
+    pub(super) task: Option<ComponentTask>,
 }
 
 /// The parts of a component that outlive its instances.
@@ -58,7 +58,7 @@ impl ComponentSlot {
     }
 
     /// Reuses those of a running component, if possible.
-    pub(super) fn of(present: &Node, node: &PlannedNode) -> Option<Self> {
+    pub(super) fn of(present: &GraphNode, node: &PlannedNode) -> Option<Self> {
         let work = present.work.as_ref();
         let work = work.filter(|_| present.planned.measured == node.measured)?;
         Some(Self {
@@ -72,7 +72,7 @@ impl ComponentSlot {
         &self,
         node: &PlannedNode,
         services: &Services,
-        publisher: &Publisher,
+        publisher: &ExportPublisher,
     ) -> ComponentContext {
         ComponentContext {
             id: node.id.clone(),
@@ -93,7 +93,7 @@ fn services_of(node: &PlannedNode, services: &Services) -> Services {
 }
 
 /// The result of evaluating a block.
-pub(super) struct Evaluated {
+pub(super) struct EvaluatedBlock {
     /// `None` if they are invalid, which the diagnostics report, or depend on an unknown value.
     pub(super) arguments: Option<Box<dyn Arguments>>,
     /// The files named in the arguments, with their source spans.
@@ -108,13 +108,13 @@ impl PlannedNode {
         scope: &dyn Scope,
         library: &Library,
         diagnostics: &mut Diagnostics,
-    ) -> Evaluated {
+    ) -> EvaluatedBlock {
         let evaluator = Evaluator::new(&self.source, scope, library);
         let mut decoder = Decoder::new(&self.block, &evaluator).ignoring_label();
         let arguments = (definition.decode)(&self.block.body, &mut decoder);
         let files = decoder.files().to_vec();
         diagnostics.extend(decoder.finish());
-        Evaluated { arguments, files }
+        EvaluatedBlock { arguments, files }
     }
 
     /// Warns about deprecated names and unset environment variables.
@@ -158,7 +158,7 @@ impl PlannedNode {
         &self,
         arguments: &dyn Arguments,
         ctx: ComponentContext,
-    ) -> Result<Arc<dyn Instance>, Diagnostic> {
+    ) -> Result<Arc<dyn ComponentInstance>, Diagnostic> {
         arguments
             .build(ctx)
             .map_err(|error| self.error(format!("failed to build {}: {error}", self.id)))
@@ -167,17 +167,17 @@ impl PlannedNode {
     /// Its registry entry, if it has one.
     pub(super) fn definition(&self) -> Option<&'static Definition> {
         match self.kind {
-            Kind::Component(definition) | Kind::Import(definition) => Some(definition),
+            BlockKind::Component(definition) | BlockKind::Import(definition) => Some(definition),
             _ => None,
         }
     }
 }
 
-impl Node {
+impl GraphNode {
     /// Creates a node with a component.
     pub(super) fn working(
         planned: PlannedNode,
-        work: Work,
+        work: NodeRuntime,
         exports: Value,
         health: HealthReport,
     ) -> Self {
@@ -195,7 +195,7 @@ impl Node {
     pub(super) fn value(planned: PlannedNode, exports: Value, health: HealthReport) -> Self {
         health.evaluated(Health::healthy("component evaluated"));
         health.running(Health::healthy(match planned.kind {
-            Kind::Foreach => "started foreach",
+            BlockKind::Foreach => "started foreach",
             _ => "started custom component",
         }));
         Self {
@@ -227,14 +227,14 @@ impl Node {
 
     /// Starts the component. Traffic goes to it at once, and its task runs when the predecessor has
     /// stopped.
-    pub(super) fn start(&mut self, predecessor: Option<Task>, stop_deadline: Duration) {
+    pub(super) fn start(&mut self, predecessor: Option<ComponentTask>, stop_deadline: Duration) {
         self.health
             .evaluated(Health::healthy("component evaluated"));
         if let Some(work) = &mut self.work {
             work.port.lead_to(work.instance.consumer());
             let id = self.planned.id.clone();
             let (health, instance) = (self.health.clone(), work.instance.clone());
-            work.task = Some(Task::start(
+            work.task = Some(ComponentTask::start(
                 id,
                 instance,
                 health,
@@ -254,13 +254,17 @@ impl Node {
     }
 
     /// Removes the task, so that a successor can wait for it.
-    pub(super) fn take_task(&mut self) -> Option<Task> {
+    pub(super) fn take_task(&mut self) -> Option<ComponentTask> {
         self.work.as_mut()?.task.take()
     }
 
     /// Subscribes to its start status.
-    pub(super) fn start_watch(&self) -> Option<watch::Receiver<Start>> {
-        self.work.as_ref()?.task.as_ref().map(Task::start_watch)
+    pub(super) fn start_watch(&self) -> Option<watch::Receiver<StartState>> {
+        self.work
+            .as_ref()?
+            .task
+            .as_ref()
+            .map(ComponentTask::start_watch)
     }
 
     /// Whether it is a placeholder that waits for files.
@@ -296,8 +300,8 @@ impl Node {
     }
 }
 
-impl std::fmt::Debug for Node {
+impl std::fmt::Debug for GraphNode {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "Node({})", self.planned.id)
+        write!(formatter, "GraphNode({})", self.planned.id)
     }
 }

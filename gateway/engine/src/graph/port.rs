@@ -25,7 +25,7 @@ use crate::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Signal, Staged},
     services::Services,
     telemetry::Metrics,
-    trail::Trail,
+    trail::TraceTracker,
 };
 
 /// How many batches a live debugging subscriber may lag before it misses some. They are outside the
@@ -38,9 +38,9 @@ pub type Tap = broadcast::Receiver<Batch>;
 /// A component's input, and the tap on its output.
 pub struct Port {
     id: Arc<str>,
-    target: ArcSwapOption<Target>,
-    flow: Flow,
-    trail: Trail,
+    target: ArcSwapOption<PortTarget>,
+    flow: FlowCounters,
+    trail: TraceTracker,
     taken: broadcast::Sender<Batch>,
     handed_on: broadcast::Sender<Batch>,
     /// Whether the component has outputs.
@@ -51,12 +51,12 @@ pub struct Port {
 }
 
 /// Sized, so that it can be swapped atomically.
-struct Target(Arc<dyn Consumer>);
+struct PortTarget(Arc<dyn Consumer>);
 
 impl Port {
     /// Creates a port without a consumer.
     pub(super) fn new(id: Arc<str>, services: &Services) -> Self {
-        let flow = Flow::new(&id, services.metrics());
+        let flow = FlowCounters::new(&id, services.metrics());
         let (taken, _) = broadcast::channel(TAP_CAPACITY);
         let (handed_on, _) = broadcast::channel(TAP_CAPACITY);
         Self {
@@ -75,7 +75,7 @@ impl Port {
     /// Switches to another consumer. Batches in flight are unaffected.
     pub(super) fn lead_to(&self, consumer: Option<Arc<dyn Consumer>>) {
         self.target
-            .store(consumer.map(|consumer| Arc::new(Target(consumer))));
+            .store(consumer.map(|consumer| Arc::new(PortTarget(consumer))));
     }
 
     /// Subscribes to incoming batches. A slow subscriber misses some and never causes backpressure.
@@ -93,19 +93,19 @@ impl Port {
     }
 
     /// Subscribes to the component's output, even if that has no consumers.
-    pub fn handed_on(&self) -> Tap {
+    pub fn output_tap(&self) -> Tap {
         self.handed_on.subscribe()
     }
 
     /// Records that the component has an output.
-    pub(super) fn hands_on(&self) {
+    pub(super) fn mark_forwarding(&self) {
         self.hands_on.store(true, Ordering::Relaxed);
     }
 
     /// Publishes an outgoing batch to subscribers.
     pub(super) fn publish_output(&self, batch: &Batch) {
         publish(&self.handed_on, batch);
-        self.trail.hands_on(&self.id, batch);
+        self.trail.record_forwarded(&self.id, batch);
     }
 
     /// Whether the component has an input.
@@ -208,7 +208,7 @@ impl fmt::Debug for Port {
 }
 
 /// Item counters by signal and outcome.
-struct Flow {
+struct FlowCounters {
     counters: [[Counter; 2]; Signal::ALL.len()],
     /// Keeps the component's metrics registered for as long as its ID exists.
     _metrics: Metrics,
@@ -221,7 +221,7 @@ struct FlowLabels {
     outcome: &'static str,
 }
 
-impl Flow {
+impl FlowCounters {
     fn new(id: &str, metrics: &Metrics) -> Self {
         let family: Family<FlowLabels, Counter> = metrics.family(
             "corten_component_items",

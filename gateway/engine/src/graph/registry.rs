@@ -11,12 +11,12 @@ pub struct ComponentRegistry {
     /// The supported blocks.
     pub definitions: &'static [Definition],
     /// All of Alloy's blocks, whether supported or not.
-    pub alloy: &'static [Known],
+    pub alloy: &'static [AlloyComponent],
 }
 
 /// A block that exists in Alloy.
 #[derive(Clone, Copy, Debug)]
-pub struct Known {
+pub struct AlloyComponent {
     /// `otelcol.processor.transform`
     pub name: &'static str,
     /// Its stability level in Alloy, or `None` for a community component.
@@ -42,7 +42,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("prometheus.exporter.vsphere", "otelcol.receiver.vcenter"),
 ];
 
-impl Known {
+impl AlloyComponent {
     /// Marks the block as intentionally unsupported.
     #[must_use]
     pub const fn left_out(self, reason: &'static str) -> Self {
@@ -83,7 +83,7 @@ impl ComponentRegistry {
     }
 
     /// Looks up one of Alloy's blocks.
-    pub fn known(&self, name: &str) -> Option<&'static Known> {
+    pub fn known(&self, name: &str) -> Option<&'static AlloyComponent> {
         self.alloy.iter().find(|known| known.name == name)
     }
 

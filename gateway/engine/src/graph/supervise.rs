@@ -13,7 +13,7 @@ use futures::FutureExt;
 use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
-use super::{ComponentError, Health, HealthReport, HealthState, definition::Instance};
+use super::{ComponentError, Health, HealthReport, HealthState, definition::ComponentInstance};
 
 /// The initial restart backoff.
 pub(super) const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ const START_MAX: Duration = Duration::from_secs(5);
 
 /// Whether a component has started.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Start {
+pub(super) enum StartState {
     /// It is starting, or waiting for its predecessor.
     Pending,
     /// It is running, or ran long enough before it failed.
@@ -45,24 +45,24 @@ pub(super) enum Start {
 
 /// A component's task.
 #[derive(Debug)]
-pub(super) struct Task {
+pub(super) struct ComponentTask {
     stop: CancellationToken,
     done: JoinHandle<()>,
-    start: watch::Receiver<Start>,
+    start: watch::Receiver<StartState>,
 }
 
-impl Task {
+impl ComponentTask {
     /// Starts the component once its predecessor, if any, has stopped.
     pub(super) fn start(
         id: Arc<str>,
-        instance: Arc<dyn Instance>,
+        instance: Arc<dyn ComponentInstance>,
         health: HealthReport,
         predecessor: Option<Self>,
         stop_deadline: Duration,
     ) -> Self {
         let stop = CancellationToken::new();
         let token = stop.clone();
-        let (started, start) = watch::channel(Start::Pending);
+        let (started, start) = watch::channel(StartState::Pending);
         let done = tokio::spawn(async move {
             if let Some(predecessor) = predecessor {
                 predecessor.stop(&id, stop_deadline).await;
@@ -80,7 +80,7 @@ impl Task {
     }
 
     /// Subscribes to the start status.
-    pub(super) fn start_watch(&self) -> watch::Receiver<Start> {
+    pub(super) fn start_watch(&self) -> watch::Receiver<StartState> {
         self.start.clone()
     }
 
@@ -106,7 +106,7 @@ async fn supervise(
     id: &str,
     start: impl Fn() -> Run,
     health: &HealthReport,
-    begun: &watch::Sender<Start>,
+    begun: &watch::Sender<StartState>,
     stop: &CancellationToken,
 ) {
     let mut pause = PAUSE_MIN;
@@ -119,7 +119,7 @@ async fn supervise(
         let ended = tokio::select! {
             ended = &mut run => ended,
             () = tokio::time::sleep(started_after) => {
-                begun.send_replace(Start::Done);
+                begun.send_replace(StartState::Done);
                 run.await
             }
         };
@@ -128,7 +128,7 @@ async fn supervise(
         }
         let reason = match ended {
             Ok(Ok(())) => {
-                begun.send_replace(Start::Done);
+                begun.send_replace(StartState::Done);
                 return health.running(Health::new(HealthState::Exited, "component exited"));
             }
             Ok(Err(error)) => error.to_string(),
@@ -136,7 +136,7 @@ async fn supervise(
         };
         has_started |= started.elapsed() > START_MAX;
         if !has_started {
-            begun.send_replace(Start::Failed(reason.clone()));
+            begun.send_replace(StartState::Failed(reason.clone()));
             started_after = RECOVERED_AFTER;
         }
         if started.elapsed() > PAUSE_MAX {
@@ -181,17 +181,17 @@ mod tests {
                 }
             })
         };
-        let (begun, started) = watch::channel(Start::Pending);
+        let (begun, started) = watch::channel(StartState::Pending);
         let watch = async {
             tokio::task::yield_now().await;
-            let failed = Start::Failed("port 4317 is in use".to_owned());
+            let failed = StartState::Failed("port 4317 is in use".to_owned());
             assert_eq!(*started.borrow(), failed);
             assert_eq!(health.get().message, "port 4317 is in use");
             tokio::time::sleep(Duration::from_millis(1500)).await;
             assert_eq!(health.get().message, "component panicked: a mistake");
             tokio::time::sleep(Duration::from_millis(2500)).await;
             assert_eq!(starts.load(Ordering::Relaxed), 3);
-            assert_eq!(*started.borrow(), Start::Done);
+            assert_eq!(*started.borrow(), StartState::Done);
             stop.cancel();
         };
         tokio::join!(supervise("a.b", start, &health, &begun, &stop), watch);
@@ -201,7 +201,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn late_failure_is_not_a_failed_start() {
         let stop = CancellationToken::new();
-        let (begun, started) = watch::channel(Start::Pending);
+        let (begun, started) = watch::channel(StartState::Pending);
         let health = HealthReport::new();
         let start = || -> Run {
             Box::pin(async {
@@ -212,7 +212,7 @@ mod tests {
         let watch = async {
             tokio::time::sleep(START_MAX * 2 + PAUSE_MIN / 2).await;
             assert_eq!(health.get().message, "the backend is gone");
-            assert_eq!(*started.borrow(), Start::Done);
+            assert_eq!(*started.borrow(), StartState::Done);
             stop.cancel();
         };
         tokio::join!(supervise("a.b", start, &health, &begun, &stop), watch);

@@ -8,7 +8,7 @@ use super::{Module, Port};
 
 /// A component's behaviour in test mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum TestRole {
     /// It runs normally, because it depends only on its input.
     Runs,
     /// It handles calls but runs no task. An exporter's data therefore stays in the WAL.
@@ -21,7 +21,7 @@ pub enum Part {
 #[derive(Clone, Debug)]
 pub struct TestMode {
     /// The behaviour of each component type.
-    pub part: fn(&str) -> Part,
+    pub part: fn(&str) -> TestRole,
     /// Wraps a port in the capsule type with this name. Returns `None` if that is not a receiver
     /// type.
     pub handle: fn(&str, &Arc<Port>) -> Option<Value>,

@@ -8,7 +8,8 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
-    Labels, Ledger, ManualPause, QueueLabels, RetryableFailure, Speed, outlook, speed::Delivered,
+    Labels, Ledger, ManualPause, QueueLabels, RetryableFailure, Speed, outlook,
+    speed::DeliveredTotals,
 };
 use crate::batch::{QueueKey, QueuePlace, Signal, Tenant};
 
@@ -94,7 +95,7 @@ impl Ledger {
                 signal: account.signal.as_str(),
                 tenant: account.tenant.clone(),
             };
-            let delivered = Delivered {
+            let delivered = DeliveredTotals {
                 items: account.delivered,
                 bytes: account.owed.as_ref()?.delivered_bytes,
             };
@@ -139,20 +140,25 @@ impl Ledger {
         let (survival, now) = (self.shared.survival(&queues), Instant::now());
         for ((labels, stats), survives) in queues.iter().zip(survival) {
             if let Some(account) = accounts.get_mut(labels) {
-                let delivered = Delivered {
+                let delivered = DeliveredTotals {
                     items: account.delivered,
                     bytes: stats.delivered_bytes,
                 };
                 account.owed = Some(QueueBacklog {
                     speed: self.shared.speeds.of(now, labels, delivered),
-                    ..self.owed(labels, stats, survives)
+                    ..self.backlog(labels, stats, survives)
                 });
             }
         }
         accounts.into_values().collect()
     }
 
-    fn owed(&self, labels: &QueueLabels, stats: &wal::QueueStats, survives: f64) -> QueueBacklog {
+    fn backlog(
+        &self,
+        labels: &QueueLabels,
+        stats: &wal::QueueStats,
+        survives: f64,
+    ) -> QueueBacklog {
         let bounds = outlook::bounds(&stats.limits).into_iter();
         let used = bounds.zip(outlook::amounts(stats));
         let used = used.filter_map(|(bound, amount)| Some(amount / bound?.max(1.0)));
@@ -165,12 +171,12 @@ impl Ledger {
             used: used.reduce(f64::max),
             survives,
             halt: self.halted().halt(&labels.component),
-            setback: self.setback(labels),
+            setback: self.last_failure(labels),
         }
     }
 
     /// The current failure of either queue of a pair.
-    fn setback(&self, labels: &QueueLabels) -> Option<RetryableFailure> {
+    fn last_failure(&self, labels: &QueueLabels) -> Option<RetryableFailure> {
         let key = QueueKey {
             signal: labels.signal.parse().ok()?,
             tenant: Tenant::new(&labels.tenant).ok()?,

@@ -23,7 +23,7 @@ const FOREVER_SECONDS: f64 = 315_360_000.0;
 /// The smoothed growth of a set of amounts, such as queue sizes, by key.
 #[derive(Debug)]
 pub struct FillForecast<K> {
-    seen: Mutex<HashMap<K, Seen>>,
+    seen: Mutex<HashMap<K, UsageSample>>,
 }
 
 impl<K> Default for FillForecast<K> {
@@ -38,7 +38,7 @@ impl<K> Default for FillForecast<K> {
 pub(super) type Amounts = [f64; 4];
 
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct UsageSample {
     at: Instant,
     amounts: Amounts,
     /// Growth per second.
@@ -78,7 +78,7 @@ impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
         let now = Instant::now();
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(seen) = seen.get_mut(queue) else {
-            let first = Seen {
+            let first = UsageSample {
                 at: now,
                 amounts,
                 growth: [0.0; 4],

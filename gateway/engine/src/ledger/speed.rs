@@ -25,18 +25,18 @@ pub struct Speed {
 
 /// A destination's delivered totals at one time.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Delivered {
+pub(super) struct DeliveredTotals {
     pub(super) items: u64,
     pub(super) bytes: u64,
 }
 
 /// The samples of the last minute for each destination, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct DeliveryRates(Mutex<HashMap<QueueLabels, VecDeque<(Instant, Delivered)>>>);
+pub(super) struct DeliveryRates(Mutex<HashMap<QueueLabels, VecDeque<(Instant, DeliveredTotals)>>>);
 
 impl DeliveryRates {
     /// Records a sample; call it every [`INTERVAL`]. Destinations that are not listed are removed.
-    pub(super) fn look(&self, now: Instant, delivered: Vec<(QueueLabels, Delivered)>) {
+    pub(super) fn look(&self, now: Instant, delivered: Vec<(QueueLabels, DeliveredTotals)>) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut before = std::mem::take(&mut *known);
         for (labels, delivered) in delivered {
@@ -54,7 +54,12 @@ impl DeliveryRates {
     }
 
     /// The rate of a destination whose current totals are `delivered`.
-    pub(super) fn of(&self, now: Instant, labels: &QueueLabels, delivered: Delivered) -> Speed {
+    pub(super) fn of(
+        &self,
+        now: Instant,
+        labels: &QueueLabels,
+        delivered: DeliveredTotals,
+    ) -> Speed {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let first = known.get(labels).and_then(|looks| looks.front());
         let Some((at, before)) = first else {
@@ -83,7 +88,7 @@ mod tests {
             tenant: String::new(),
         };
         // Ten items of 100 bytes per second for two minutes, then nothing.
-        let at = |second: u64| Delivered {
+        let at = |second: u64| DeliveredTotals {
             items: 10 * second.min(120),
             bytes: 1000 * second.min(120),
         };

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    activity::Activity,
+    activity::ConnectionActivity,
     connection_metrics::ConnectionMetrics,
     listener::{Listener, Stream},
 };
@@ -41,17 +41,17 @@ pub async fn accept<F>(
 }
 
 /// Like [`accept`], but at the limit a new connection evicts the one that has been idle the
-/// longest, among those for which `serve` returned an [`Activity`].
+/// longest, among those for which `serve` returned an [`ConnectionActivity`].
 pub(super) async fn accept_evicting<F>(
     listener: Listener,
     connections_max: usize,
     stop: CancellationToken,
-    serve: impl Fn(Stream, CancellationToken) -> (F, Option<Arc<Activity>>),
+    serve: impl Fn(Stream, CancellationToken) -> (F, Option<Arc<ConnectionActivity>>),
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
     let tasks = TaskTracker::new();
-    let connections = Connections::new(connections_max, listener.metrics());
+    let connections = ConnectionTracker::new(connections_max, listener.metrics());
     let mut is_full = false;
     loop {
         let accepted = tokio::select! {
@@ -82,7 +82,7 @@ pub(super) async fn accept_evicting<F>(
         is_full = false;
         let stop = stop.child_token();
         let (connection, activity) = serve(stream, stop.clone());
-        let slot = connections.insert(Connection { activity, stop });
+        let slot = connections.insert(TrackedConnection { activity, stop });
         tasks.spawn(async move {
             connection.await;
             drop(slot);
@@ -94,32 +94,32 @@ pub(super) async fn accept_evicting<F>(
 }
 
 /// The open connections of one listener.
-struct Connections {
+struct ConnectionTracker {
     limit: usize,
     metrics: ConnectionMetrics,
-    table: Mutex<Table>,
+    table: Mutex<ConnectionTable>,
 }
 
 #[derive(Default)]
-struct Table {
-    serving: HashMap<u64, Connection>,
+struct ConnectionTable {
+    serving: HashMap<u64, TrackedConnection>,
     /// The number of evicted connections that have not closed yet.
     closing: usize,
     next_id: u64,
 }
 
-struct Connection {
-    activity: Option<Arc<Activity>>,
+struct TrackedConnection {
+    activity: Option<Arc<ConnectionActivity>>,
     stop: CancellationToken,
 }
 
 /// Counts a connection as open until it is dropped.
-struct Slot {
-    connections: Arc<Connections>,
+struct ConnectionSlot {
+    connections: Arc<ConnectionTracker>,
     id: u64,
 }
 
-impl Connections {
+impl ConnectionTracker {
     fn new(limit: usize, metrics: ConnectionMetrics) -> Arc<Self> {
         metrics.limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
         Arc::new(Self {
@@ -149,24 +149,24 @@ impl Connections {
         true
     }
 
-    fn insert(self: &Arc<Self>, connection: Connection) -> Slot {
+    fn insert(self: &Arc<Self>, connection: TrackedConnection) -> ConnectionSlot {
         let mut table = self.table();
         let id = table.next_id;
         table.next_id += 1;
         table.serving.insert(id, connection);
         self.metrics.open.inc();
-        Slot {
+        ConnectionSlot {
             connections: self.clone(),
             id,
         }
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, ConnectionTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Table {
+impl ConnectionTable {
     fn longest_idle(&self) -> Option<u64> {
         let idle = self.serving.iter().filter_map(|(id, connection)| {
             let activity = connection.activity.as_ref()?;
@@ -177,7 +177,7 @@ impl Table {
     }
 }
 
-impl Drop for Slot {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut table = self.connections.table();
         if table.serving.remove(&self.id).is_none() {
@@ -196,15 +196,20 @@ mod tests {
         *,
     };
 
-    fn limited(limit: usize) -> Arc<Connections> {
+    fn limited(limit: usize) -> Arc<ConnectionTracker> {
         let address = Address::Tcp(":0".to_owned());
-        Connections::new(limit, ConnectionFamilies::default().of(&address))
+        ConnectionTracker::new(limit, ConnectionFamilies::default().of(&address))
     }
 
-    fn open(connections: &Arc<Connections>) -> (Slot, Arc<Activity>, CancellationToken) {
+    fn open(
+        connections: &Arc<ConnectionTracker>,
+    ) -> (ConnectionSlot, Arc<ConnectionActivity>, CancellationToken) {
         assert!(connections.make_space());
-        let (activity, stop) = (Arc::new(Activity::new()), CancellationToken::new());
-        let slot = connections.insert(Connection {
+        let (activity, stop) = (
+            Arc::new(ConnectionActivity::new()),
+            CancellationToken::new(),
+        );
+        let slot = connections.insert(TrackedConnection {
             activity: Some(activity.clone()),
             stop: stop.clone(),
         });
@@ -235,7 +240,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn connections_without_activity_are_not_evicted() {
         let connections = limited(1);
-        let slot = connections.insert(Connection {
+        let slot = connections.insert(TrackedConnection {
             activity: None,
             stop: CancellationToken::new(),
         });

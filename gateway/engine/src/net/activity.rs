@@ -27,7 +27,7 @@ use super::service::{AnyBody, AnyError, AnyService};
 
 /// The request counts and activity times of one connection.
 #[derive(Debug)]
-pub struct Activity {
+pub struct ConnectionActivity {
     pub(super) opened: Instant,
     /// Milliseconds after `opened` when the last request began or ended.
     last: AtomicU64,
@@ -44,7 +44,7 @@ pub struct Activity {
     is_expired: AtomicBool,
 }
 
-impl Activity {
+impl ConnectionActivity {
     pub(super) fn new() -> Self {
         Self {
             opened: Instant::now(),
@@ -140,7 +140,7 @@ impl Activity {
 
 /// A guard for a request in flight.
 #[derive(Debug)]
-pub struct InFlight(Arc<Activity>);
+pub struct InFlight(Arc<ConnectionActivity>);
 
 impl Drop for InFlight {
     fn drop(&mut self) {
@@ -156,16 +156,16 @@ pub struct ClientAddress(pub IpAddr);
 
 /// Wraps a service to count its requests until their responses are complete, and to add the
 /// client's address to them.
-pub(super) struct Counted {
+pub(super) struct CountedService {
     service: Arc<dyn AnyService>,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionActivity>,
     client: Option<ClientAddress>,
 }
 
-impl Counted {
+impl CountedService {
     pub(super) fn new(
         service: Arc<dyn AnyService>,
-        activity: Arc<Activity>,
+        activity: Arc<ConnectionActivity>,
         client: Option<ClientAddress>,
     ) -> Self {
         Self {
@@ -183,7 +183,7 @@ type Counting = future::Map<
     fn((Response<AnyBody>, InFlight)) -> Answer,
 >;
 
-impl Service<Request<Incoming>> for Counted {
+impl Service<Request<Incoming>> for CountedService {
     type Response = Response<CountedBody>;
     type Error = Infallible;
     type Future = Counting;

@@ -10,8 +10,8 @@ use http::{HeaderMap, header};
 use http_body::{Body, Frame};
 use tokio::time::{Instant, timeout_at};
 
-use super::{activity::Activity, large_frames::FRAME_MAX};
-use crate::batch::Exhausted;
+use super::{activity::ConnectionActivity, large_frames::FRAME_MAX};
+use crate::batch::BudgetExhausted;
 
 /// How long a body may stall before it is aborted.
 pub const STALL: Duration = Duration::from_secs(10);
@@ -32,25 +32,25 @@ const SHARES_MAX: u64 = 2 * FRAME_MAX as u64;
 const CAPACITY_MIN: usize = 8 * 1024;
 
 /// Reserves memory before it is allocated.
-pub type Admit<'a> = &'a mut (dyn FnMut(u64) -> Result<(), Exhausted> + Send);
+pub type Admit<'a> = &'a mut (dyn FnMut(u64) -> Result<(), BudgetExhausted> + Send);
 
 /// Why a body could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Error {
+pub enum BodyError {
     /// The actual or declared length exceeds the limit.
     TooLarge {
         /// The limit, in bytes.
         limit: u64,
     },
     /// Not enough memory is available.
-    Exhausted(Exhausted),
+    Exhausted(BudgetExhausted),
     /// The body arrived too slowly.
     Slow,
     /// The connection or stream was closed or reset.
     Broken,
 }
 
-impl fmt::Display for Error {
+impl fmt::Display for BodyError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TooLarge { limit } => write!(formatter, "body is larger than {limit} bytes"),
@@ -63,10 +63,10 @@ impl fmt::Display for Error {
     }
 }
 
-impl std::error::Error for Error {}
+impl std::error::Error for BodyError {}
 
-impl From<Exhausted> for Error {
-    fn from(exhausted: Exhausted) -> Self {
+impl From<BudgetExhausted> for BodyError {
+    fn from(exhausted: BudgetExhausted) -> Self {
         Self::Exhausted(exhausted)
     }
 }
@@ -87,7 +87,7 @@ pub struct Pace<B> {
     deadline: Option<Instant>,
     strict: bool,
     received: u64,
-    connection: Option<Arc<Activity>>,
+    connection: Option<Arc<ConnectionActivity>>,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
@@ -108,7 +108,7 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
     /// Starts the timers for a body on a connection with large frames. A frame is only visible once
     /// it is complete, and streams take turns, so a waiting body is credited with its share of the
     /// connection's traffic.
-    pub(super) fn sharing(body: B, connection: Arc<Activity>) -> Self {
+    pub(super) fn sharing(body: B, connection: Arc<ConnectionActivity>) -> Self {
         Self {
             connection: Some(connection),
             ..Self::new(body, None)
@@ -132,7 +132,7 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
     ///
     /// # Errors
     /// If the body is incomplete or too slow.
-    pub async fn frame(&mut self) -> Result<Option<Frame<Bytes>>, Error> {
+    pub async fn frame(&mut self) -> Result<Option<Frame<Bytes>>, BodyError> {
         // Most frames are already buffered and need no timer.
         let body = &mut self.body;
         let ready = poll_fn(|context| Poll::Ready(Pin::new(&mut *body).poll_frame(context))).await;
@@ -140,7 +140,7 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
             Poll::Ready(frame) => frame,
             Poll::Pending => self.wait().await?,
         };
-        let frame = frame.transpose().map_err(|_| Error::Broken)?;
+        let frame = frame.transpose().map_err(|_| BodyError::Broken)?;
         if let Some(data) = frame.as_ref().and_then(Frame::data_ref) {
             self.received += data.len() as u64;
         }
@@ -151,7 +151,7 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
     ///
     /// # Errors
     /// If the body is incomplete or too slow.
-    pub async fn data(&mut self) -> Result<Option<Bytes>, Error> {
+    pub async fn data(&mut self) -> Result<Option<Bytes>, BodyError> {
         while let Some(frame) = self.frame().await? {
             if let Ok(data) = frame.into_data()
                 && !data.is_empty()
@@ -162,7 +162,7 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
         Ok(None)
     }
 
-    async fn wait(&mut self) -> Result<Option<Result<Frame<Bytes>, B::Error>>, Error> {
+    async fn wait(&mut self) -> Result<Option<Result<Frame<Bytes>, B::Error>>, BodyError> {
         let (mut bodies, mut shares) = (1, 0);
         loop {
             let (before, patience) = (self.carried(&mut bodies), self.patience(Instant::now()));
@@ -176,7 +176,7 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
             let share = (self.carried(&mut bodies) - before) / bodies;
             shares += share;
             if share < SHARE_MIN || shares > SHARES_MAX {
-                return Err(Error::Slow);
+                return Err(BodyError::Slow);
             }
             self.received += share;
         }
@@ -214,15 +214,15 @@ pub async fn read<B: Body<Data = Bytes> + Unpin>(
     body: &mut Pace<B>,
     limit: u64,
     admit: Admit<'_>,
-) -> Result<Bytes, Error> {
+) -> Result<Bytes, BodyError> {
     let declared = body.declared();
     if declared.is_some_and(|length| length > limit) {
-        return Err(Error::TooLarge { limit });
+        return Err(BodyError::TooLarge { limit });
     }
     let mut whole = BodyBuffer::default();
     while let Some(data) = body.data().await? {
         if (whole.len() + data.len()) as u64 > limit {
-            return Err(Error::TooLarge { limit });
+            return Err(BodyError::TooLarge { limit });
         }
         if whole.is_empty() && declared == Some(data.len() as u64) {
             admit(data.len() as u64)?;
@@ -247,7 +247,7 @@ impl BodyBuffer {
         data: &[u8],
         expected: Option<usize>,
         admit: Admit<'_>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), BodyError> {
         let (length, capacity) = (self.0.len() + data.len(), self.0.capacity());
         if length > capacity {
             let grown = match expected {
@@ -284,14 +284,14 @@ mod tests {
     use super::*;
 
     /// A body of unknown or known length that sends a chunk at each interval.
-    struct Drip {
+    struct SlowBody {
         chunks: Vec<Bytes>,
         interval: Duration,
         declared: Option<u64>,
         sleep: Option<Pin<Box<tokio::time::Sleep>>>,
     }
 
-    impl Drip {
+    impl SlowBody {
         fn new(chunks: &[&'static [u8]], declared: Option<u64>) -> Self {
             let chunks = chunks
                 .iter()
@@ -307,7 +307,7 @@ mod tests {
         }
     }
 
-    impl Body for Drip {
+    impl Body for SlowBody {
         type Data = Bytes;
         type Error = std::io::Error;
 
@@ -332,7 +332,7 @@ mod tests {
         }
     }
 
-    async fn read_drip(drip: Drip, limit: u64) -> Result<(Bytes, u64), Error> {
+    async fn read_drip(drip: SlowBody, limit: u64) -> Result<(Bytes, u64), BodyError> {
         let mut taken = 0;
         let mut admit = |bytes| {
             taken += bytes;
@@ -344,43 +344,52 @@ mod tests {
 
     #[tokio::test]
     async fn bodies_within_the_limit_are_read() {
-        let (bytes, taken) = read_drip(Drip::new(&[b"abc"], Some(3)), 3).await.unwrap();
+        let (bytes, taken) = read_drip(SlowBody::new(&[b"abc"], Some(3)), 3)
+            .await
+            .unwrap();
         assert_eq!((&bytes[..], taken), (&b"abc"[..], 3));
-        let (bytes, taken) = read_drip(Drip::new(&[b"abc", b"", b"de"], Some(5)), 5)
+        let (bytes, taken) = read_drip(SlowBody::new(&[b"abc", b"", b"de"], Some(5)), 5)
             .await
             .unwrap();
         assert_eq!((&bytes[..], taken), (&b"abcde"[..], 5));
-        let (bytes, taken) = read_drip(Drip::new(&[b"abc", b"de"], None), 5)
+        let (bytes, taken) = read_drip(SlowBody::new(&[b"abc", b"de"], None), 5)
             .await
             .unwrap();
         assert_eq!((&bytes[..], taken), (&b"abcde"[..], CAPACITY_MIN as u64));
-        assert_eq!(read_drip(Drip::new(&[], None), 5).await.unwrap().0.len(), 0);
+        assert_eq!(
+            read_drip(SlowBody::new(&[], None), 5)
+                .await
+                .unwrap()
+                .0
+                .len(),
+            0
+        );
     }
 
     #[tokio::test]
     async fn oversized_body_is_refused_without_reserving_memory() {
         for declared in [Some(6), None] {
             let mut admit = |_| panic!("reserved memory");
-            let mut body = Pace::new(Drip::new(&[b"abcdef"], declared), None);
+            let mut body = Pace::new(SlowBody::new(&[b"abcdef"], declared), None);
             let answer = read(&mut body, 5, &mut admit).await;
-            assert_eq!(answer, Err(Error::TooLarge { limit: 5 }));
+            assert_eq!(answer, Err(BodyError::TooLarge { limit: 5 }));
         }
     }
 
     #[tokio::test]
     async fn exhausted_memory_is_reported() {
-        let none = Exhausted { wanted: 3, free: 0 };
+        let none = BudgetExhausted { wanted: 3, free: 0 };
         for declared in [Some(3), None] {
-            let mut body = Pace::new(Drip::new(&[b"abc"], declared), None);
+            let mut body = Pace::new(SlowBody::new(&[b"abc"], declared), None);
             let answer = read(&mut body, 5, &mut |_| Err(none)).await;
-            assert_eq!(answer, Err(Error::Exhausted(none)));
+            assert_eq!(answer, Err(BodyError::Exhausted(none)));
         }
     }
 
     #[tokio::test]
     async fn slow_bodies_time_out() {
-        for (milliseconds, answer) in [(1, Err(Error::Slow)), (5_000, Ok(1))] {
-            let mut drip = Drip::new(&[b"x"], None);
+        for (milliseconds, answer) in [(1, Err(BodyError::Slow)), (5_000, Ok(1))] {
+            let mut drip = SlowBody::new(&[b"x"], None);
             drip.interval = Duration::from_millis(20);
             let mut body = Pace::new(drip, Some(Duration::from_millis(milliseconds)));
             let read = read(&mut body, 1 << 20, &mut |_| Ok(())).await;
@@ -401,7 +410,7 @@ mod tests {
             (0, 0, Some(60), 10),
         ] {
             let seconds = Duration::from_secs;
-            let mut body = Pace::new(Drip::new(&[], None), timeout.map(seconds));
+            let mut body = Pace::new(SlowBody::new(&[], None), timeout.map(seconds));
             body.received = received;
             let patience = body.patience(body.started + seconds(now));
             assert_eq!(
@@ -410,7 +419,7 @@ mod tests {
                 "{now} {received}"
             );
         }
-        let body = Pace::patient(Drip::new(&[], None), None);
+        let body = Pace::patient(SlowBody::new(&[], None), None);
         assert_eq!(body.patience(body.started), None);
     }
 
@@ -426,7 +435,7 @@ mod tests {
             (100, 100_000, 10),
             (2, 10_000_000, 10),
         ] {
-            let connection = Arc::new(Activity::new());
+            let connection = Arc::new(ConnectionActivity::new());
             let _in_flight: Vec<_> = (0..bodies).map(|_| connection.begin()).collect();
             let silent = futures::stream::pending::<Result<Frame<Bytes>, std::io::Error>>();
             let mut body =
@@ -440,7 +449,7 @@ mod tests {
             };
             let began = Instant::now();
             tokio::select! {
-                frame = body.frame() => assert_eq!(frame.err(), Some(Error::Slow)),
+                frame = body.frame() => assert_eq!(frame.err(), Some(BodyError::Slow)),
                 () = carry => {}
             }
             assert_eq!(began.elapsed().as_secs(), seconds, "{bodies} at {rate}");
@@ -449,7 +458,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn memory_is_reserved_as_the_body_arrives() {
-        let mut drip = Drip::new(&[&[0; 4096], &[0; 4096]], Some(16 << 20));
+        let mut drip = SlowBody::new(&[&[0; 4096], &[0; 4096]], Some(16 << 20));
         drip.interval = Duration::from_secs(1);
         let (bytes, taken) = read_drip(drip, 16 << 20).await.unwrap();
         assert_eq!((bytes.len(), taken), (8192, 16384));

@@ -9,17 +9,17 @@ use super::Address;
 use crate::telemetry::Metrics;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Labels {
+struct ListenerLabels {
     listener: String,
 }
 
 /// The metric families for all listeners. The default is not registered anywhere.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ConnectionFamilies {
-    open: Family<Labels, Gauge>,
-    limit: Family<Labels, Gauge>,
-    evicted: Family<Labels, Counter>,
-    refused: Family<Labels, Counter>,
+    open: Family<ListenerLabels, Gauge>,
+    limit: Family<ListenerLabels, Gauge>,
+    evicted: Family<ListenerLabels, Counter>,
+    refused: Family<ListenerLabels, Counter>,
 }
 
 /// The metrics of one listener.
@@ -51,7 +51,7 @@ impl ConnectionFamilies {
     }
 
     pub(super) fn of(&self, address: &Address) -> ConnectionMetrics {
-        let labels = Labels {
+        let labels = ListenerLabels {
             listener: address.to_string(),
         };
         ConnectionMetrics {

@@ -16,11 +16,11 @@ const COOKIE_BYTES_MAX: usize = 4096;
 /// Cookies from earlier responses.
 #[derive(Debug, Default)]
 pub(super) struct Jar {
-    cookies: Mutex<BTreeMap<Key, Cookie>>,
+    cookies: Mutex<BTreeMap<CookieKey, Cookie>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
+struct CookieKey {
     host: String,
     path: String,
     name: String,
@@ -57,7 +57,7 @@ impl Jar {
         let mut cookies = self.lock();
         cookies.retain(|_, cookie| cookie.expires.is_none_or(|end| end > now));
         let is_encrypted = uri.scheme_str() == Some("https");
-        let belongs = |key: &Key, cookie: &Cookie| {
+        let belongs = |key: &CookieKey, cookie: &Cookie| {
             Some(key.host.as_str()) == uri.host()
                 && path_matches(&key.path, uri.path())
                 && (is_encrypted || !cookie.is_secure)
@@ -74,21 +74,21 @@ impl Jar {
         Some(value)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, Cookie>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<CookieKey, Cookie>> {
         self.cookies
             .lock()
             .expect("nothing panics while it holds the cookies")
     }
 }
 
-fn parse(uri: &Uri, line: &str) -> Option<(Key, Cookie)> {
+fn parse(uri: &Uri, line: &str) -> Option<(CookieKey, Cookie)> {
     let mut parts = line.split(';').map(str::trim);
     let (name, value) = parts.next()?.split_once('=')?;
     if name.trim().is_empty() {
         return None;
     }
     let default_path = uri.path().rsplit_once('/').map_or("", |(folder, _)| folder);
-    let mut key = Key {
+    let mut key = CookieKey {
         host: uri.host()?.to_owned(),
         path: if default_path.is_empty() {
             "/"

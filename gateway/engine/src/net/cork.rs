@@ -30,10 +30,10 @@ const KEPT: usize = 16 << 10;
 /// A stream whose flush does nothing. Calling [`release`](Self::release) on a clone sends the
 /// buffered data.
 #[derive(Debug)]
-pub(super) struct Corked<S>(Arc<Mutex<Inner<S>>>);
+pub(super) struct Corked<S>(Arc<Mutex<CorkState<S>>>);
 
 #[derive(Debug)]
-struct Inner<S> {
+struct CorkState<S> {
     stream: S,
     registry: Registry,
     held: Parts,
@@ -55,7 +55,7 @@ impl<S> Clone for Corked<S> {
 
 impl<S: AsyncWrite + Unpin> Corked<S> {
     pub(super) fn new(stream: S) -> Self {
-        Self(Arc::new(Mutex::new(Inner {
+        Self(Arc::new(Mutex::new(CorkState {
             stream,
             registry: Registry::default(),
             held: Parts::default(),
@@ -83,14 +83,14 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
         }
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner<S>> {
+    fn inner(&self) -> MutexGuard<'_, CorkState<S>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs an operation on behalf of the writer.
     fn for_writer<T>(
         &self,
-        call: impl FnOnce(&mut Inner<S>) -> Poll<io::Result<T>>,
+        call: impl FnOnce(&mut CorkState<S>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         let mut inner = self.inner();
         if let Some(failure) = inner.failure.take() {
@@ -102,7 +102,7 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> Inner<S> {
+impl<S: AsyncWrite + Unpin> CorkState<S> {
     fn poll_write(
         &mut self,
         context: &mut Context<'_>,

@@ -24,20 +24,20 @@ const PROBES: [&str; 2] = ["/-/ready", "/-/healthy"];
 /// The admin server's current TLS and authentication settings. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct AdminAuth {
-    shared: Arc<Shared>,
+    shared: Arc<AdminAuthState>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct AdminAuthState {
     encryption: Encryption,
     lock: ArcSwapOption<Lock>,
     /// Whether a configuration has been loaded.
     configured: AtomicBool,
-    holders: Mutex<Holders>,
+    holders: Mutex<HandleCount>,
 }
 
 #[derive(Debug, Default)]
-struct Holders {
+struct HandleCount {
     count: usize,
     /// Set during shutdown, after which the settings no longer change.
     sealed: bool,
@@ -45,7 +45,7 @@ struct Holders {
 
 /// The result of checking a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AuthDecision {
     /// The request is allowed.
     Pass,
     /// No configuration has been loaded yet.
@@ -80,17 +80,19 @@ impl AdminAuth {
     }
 
     /// Checks a request. `path` is the raw, percent-encoded path.
-    pub fn check(&self, path: &str, headers: &HeaderMap) -> Verdict {
+    pub fn check(&self, path: &str, headers: &HeaderMap) -> AuthDecision {
         if !self.shared.configured.load(Ordering::Relaxed) {
             return if PROBES.contains(&path) {
-                Verdict::Pass
+                AuthDecision::Pass
             } else {
-                Verdict::NotConfigured
+                AuthDecision::NotConfigured
             };
         }
         match &*self.shared.lock.load() {
-            Some(lock) if lock.covers(path) && !lock.opens_for(headers) => Verdict::Unauthenticated,
-            _ => Verdict::Pass,
+            Some(lock) if lock.covers(path) && !lock.opens_for(headers) => {
+                AuthDecision::Unauthenticated
+            }
+            _ => AuthDecision::Pass,
         }
     }
 
@@ -110,7 +112,7 @@ impl AdminAuth {
 /// A handle for changing the settings.
 #[derive(Debug)]
 pub struct Hold {
-    shared: Arc<Shared>,
+    shared: Arc<AdminAuthState>,
 }
 
 impl Hold {
@@ -133,13 +135,13 @@ impl Drop for Hold {
     }
 }
 
-impl Shared {
+impl AdminAuthState {
     fn set(&self, tls: Option<Arc<ServerTls>>, lock: Option<Arc<Lock>>) {
         self.encryption.set(tls);
         self.lock.store(lock);
     }
 
-    fn holders(&self) -> MutexGuard<'_, Holders> {
+    fn holders(&self) -> MutexGuard<'_, HandleCount> {
         self.holders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -223,12 +225,15 @@ mod tests {
     fn only_probes_pass_before_the_first_configuration() {
         let gate = AdminAuth::default();
         let nobody = HeaderMap::new();
-        assert_eq!(gate.check("/-/ready", &nobody), Verdict::Pass);
-        assert_eq!(gate.check("/-/healthy", &nobody), Verdict::Pass);
-        assert_eq!(gate.check("/metrics", &nobody), Verdict::NotConfigured);
-        assert_eq!(gate.check("/-/reload", &nobody), Verdict::NotConfigured);
+        assert_eq!(gate.check("/-/ready", &nobody), AuthDecision::Pass);
+        assert_eq!(gate.check("/-/healthy", &nobody), AuthDecision::Pass);
+        assert_eq!(gate.check("/metrics", &nobody), AuthDecision::NotConfigured);
+        assert_eq!(
+            gate.check("/-/reload", &nobody),
+            AuthDecision::NotConfigured
+        );
         gate.configured();
-        assert_eq!(gate.check("/metrics", &nobody), Verdict::Pass);
+        assert_eq!(gate.check("/metrics", &nobody), AuthDecision::Pass);
     }
 
     #[test]
@@ -255,13 +260,13 @@ mod tests {
         for (paths, covers, path, locked) in cases {
             hold.apply(None, lock(paths, covers));
             let expected = if locked {
-                Verdict::Unauthenticated
+                AuthDecision::Unauthenticated
             } else {
-                Verdict::Pass
+                AuthDecision::Pass
             };
             let found = gate.check(path, &HeaderMap::new());
             assert_eq!(found, expected, "{paths:?} {covers} {path}");
-            assert_eq!(gate.check(path, &asks_as("ann:secret")), Verdict::Pass);
+            assert_eq!(gate.check(path, &asks_as("ann:secret")), AuthDecision::Pass);
         }
     }
 
@@ -273,18 +278,22 @@ mod tests {
         hold.apply(None, lock(&[], false));
         for user in ["ann:wrong", "bob:secret", "ann", "", ":", "ann:secret:more"] {
             let found = gate.check("/metrics", &asks_as(user));
-            assert_eq!(found, Verdict::Unauthenticated, "{user:?}");
+            assert_eq!(found, AuthDecision::Unauthenticated, "{user:?}");
         }
         let mut bearer = HeaderMap::new();
         bearer.insert(AUTHORIZATION, HeaderValue::from_static("Bearer ann:secret"));
-        assert_eq!(gate.check("/metrics", &bearer), Verdict::Unauthenticated);
+        assert_eq!(
+            gate.check("/metrics", &bearer),
+            AuthDecision::Unauthenticated
+        );
     }
 
     #[test]
     fn authentication_stays_enforced_during_reloads() {
         let gate = AdminAuth::default();
         gate.configured();
-        let is_locked = || gate.check("/metrics", &HeaderMap::new()) == Verdict::Unauthenticated;
+        let is_locked =
+            || gate.check("/metrics", &HeaderMap::new()) == AuthDecision::Unauthenticated;
         let first = gate.hold();
         first.apply(None, lock(&[], false));
         // A configuration that failed to load.

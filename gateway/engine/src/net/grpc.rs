@@ -58,15 +58,15 @@ pub struct Message {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Error {
     /// The body could not be read, or the message exceeds the size limit.
-    Body(body::Error),
+    Body(body::BodyError),
     /// The stream ended before the first message.
     Missing,
     /// The framing is invalid.
     Malformed(&'static str),
 }
 
-impl From<body::Error> for Error {
-    fn from(error: body::Error) -> Self {
+impl From<body::BodyError> for Error {
+    fn from(error: body::BodyError) -> Self {
         Self::Body(error)
     }
 }
@@ -164,7 +164,7 @@ async fn read_with_trailers<B: Body<Data = Bytes> + Unpin>(
         }
         // A message that arrives in one frame is not copied.
         let bytes = if data.len() == length {
-            admit(length as u64).map_err(body::Error::from)?;
+            admit(length as u64).map_err(body::BodyError::from)?;
             data
         } else {
             buffer.extend(&data, Some(length), admit)?;
@@ -208,7 +208,7 @@ fn parse_prefix(bytes: &[u8], limit: u64) -> Result<(bool, usize), Error> {
     };
     let length = u32::from_be_bytes(*length);
     if u64::from(length) > limit {
-        return Err(body::Error::TooLarge { limit }.into());
+        return Err(body::BodyError::TooLarge { limit }.into());
     }
     match flag {
         0 | 1 => Ok((flag == 1, length as usize)),
@@ -360,7 +360,7 @@ pub async fn answer<B: Body<Data = Bytes> + Unpin>(
     let answer = match read_with_trailers(&mut body, limit, &mut |_| Ok(())).await {
         // The status follows the message. A success must be reported even if its message is lost,
         // because a retry would duplicate the data.
-        Err(Error::Body(body::Error::TooLarge { limit })) => {
+        Err(Error::Body(body::BodyError::TooLarge { limit })) => {
             tracing::warn!(
                 limit,
                 "gRPC response exceeds the size limit; ignoring its message"
@@ -424,12 +424,12 @@ mod tests {
     use std::collections::VecDeque;
 
     use super::*;
-    use crate::batch::Exhausted;
+    use crate::batch::BudgetExhausted;
 
     /// A body of the given frames.
-    struct Frames(VecDeque<Frame<Bytes>>);
+    struct FrameBody(VecDeque<Frame<Bytes>>);
 
-    impl Body for Frames {
+    impl Body for FrameBody {
         type Data = Bytes;
         type Error = std::io::Error;
 
@@ -441,8 +441,8 @@ mod tests {
         }
     }
 
-    fn data(chunks: &[&[u8]]) -> Frames {
-        Frames(
+    fn data(chunks: &[&[u8]]) -> FrameBody {
+        FrameBody(
             chunks
                 .iter()
                 .map(|chunk| Frame::data(Bytes::copy_from_slice(chunk)))
@@ -501,16 +501,16 @@ mod tests {
 
     #[tokio::test]
     async fn oversized_message_is_refused_without_reserving_memory() {
-        let too_large = Err(Error::Body(body::Error::TooLarge { limit: 9 }));
+        let too_large = Err(Error::Body(body::BodyError::TooLarge { limit: 9 }));
         for chunks in [&[&b"\0\xff\xff\xff\xff"[..]][..], &[b"\0\0", b"\0\0\x0a"]] {
             let mut admit = |_| panic!("reserved memory");
             let answer = read(&mut Pace::new(data(chunks), None), 9, &mut admit).await;
             assert_eq!(answer, too_large);
         }
-        let none = Exhausted { wanted: 2, free: 0 };
+        let none = BudgetExhausted { wanted: 2, free: 0 };
         let mut body = Pace::new(data(&[b"\0\0\0\0\x02ab"]), None);
         let answer = read(&mut body, 9, &mut |_| Err(none)).await;
-        assert_eq!(answer, Err(Error::Body(body::Error::Exhausted(none))));
+        assert_eq!(answer, Err(Error::Body(body::BodyError::Exhausted(none))));
     }
 
     #[test]
@@ -555,7 +555,7 @@ mod tests {
     ) -> (Code, Bytes) {
         let mut head = Response::new(());
         change(&mut head);
-        let response = head.map(|()| Frames(frames.into()));
+        let response = head.map(|()| FrameBody(frames.into()));
         match answer(response, 1024, None).await {
             Ok(message) => (Code::Ok, message.bytes),
             Err(status) => (status.code(), Bytes::new()),

@@ -22,12 +22,14 @@ use http_body::{Body, Frame};
 use hyper::rt::Executor;
 
 use super::{
-    activity::{Activity, InFlight},
+    activity::{ConnectionActivity, InFlight},
     body::Pace,
     grpc::Reply,
-    keepalive::Keepalive,
+    keepalive::KeepalivePinger,
     large_frames::FRAME_MAX,
-    server::{CONNECTION_WINDOW, HEADER_LIST_SIZE, Limits, PENDING_RESETS, STREAM_WINDOW, Wire},
+    server::{
+        CONNECTION_WINDOW, ConnectionIo, HEADER_LIST_SIZE, Limits, PENDING_RESETS, STREAM_WINDOW,
+    },
     subtasks::RequestExecutor,
 };
 
@@ -45,7 +47,7 @@ pub struct Call {
     /// The client's IP address, if it has one.
     pub client: Option<IpAddr>,
     body: CallBody,
-    connection: Arc<Activity>,
+    connection: Arc<ConnectionActivity>,
 }
 
 impl Call {
@@ -124,30 +126,30 @@ fn send(respond: &mut SendResponse<Bytes>, response: Response<Reply>) -> Result<
 }
 
 /// A future that serves a connection until it closes.
-pub(super) struct Connection<'a> {
+pub(super) struct GrpcConnection<'a> {
     limits: &'a Limits,
     service: Arc<dyn AnyService>,
     executor: RequestExecutor,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionActivity>,
     client: Option<IpAddr>,
-    state: State,
-    keepalive: Option<Keepalive>,
+    state: HandshakeState,
+    keepalive: Option<KeepalivePinger>,
     /// Whether a GOAWAY has to be sent.
     is_shutdown_due: bool,
 }
 
-enum State {
-    Opening(Box<Handshake<Box<dyn Wire>>>),
-    Open(Box<h2::server::Connection<Box<dyn Wire>, Bytes>>),
+enum HandshakeState {
+    Opening(Box<Handshake<Box<dyn ConnectionIo>>>),
+    Open(Box<h2::server::Connection<Box<dyn ConnectionIo>, Bytes>>),
 }
 
-impl<'a> Connection<'a> {
+impl<'a> GrpcConnection<'a> {
     pub(super) fn new(
-        wire: Box<dyn Wire>,
+        wire: Box<dyn ConnectionIo>,
         limits: &'a Limits,
         service: Arc<dyn AnyService>,
         executor: RequestExecutor,
-        activity: Arc<Activity>,
+        activity: Arc<ConnectionActivity>,
         client: Option<IpAddr>,
     ) -> Self {
         let mut builder = h2::server::Builder::new();
@@ -167,7 +169,7 @@ impl<'a> Connection<'a> {
             executor,
             activity,
             client,
-            state: State::Opening(Box::new(builder.handshake(wire))),
+            state: HandshakeState::Opening(Box::new(builder.handshake(wire))),
             keepalive: None,
             is_shutdown_due: false,
         }
@@ -179,22 +181,22 @@ impl<'a> Connection<'a> {
     }
 }
 
-impl Future for Connection<'_> {
+impl Future for GrpcConnection<'_> {
     type Output = Result<(), h2::Error>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
         let connection = loop {
             let mut opened = match &mut this.state {
-                State::Open(connection) => break connection,
-                State::Opening(handshake) => ready!(Pin::new(handshake).poll(context))?,
+                HandshakeState::Open(connection) => break connection,
+                HandshakeState::Opening(handshake) => ready!(Pin::new(handshake).poll(context))?,
             };
             let pings = opened.ping_pong().zip(this.limits.ping_interval);
             this.keepalive = pings.map(|(pings, interval)| {
                 let activity = this.activity.clone();
-                Keepalive::new(pings, activity, interval, this.limits.ping_timeout)
+                KeepalivePinger::new(pings, activity, interval, this.limits.ping_timeout)
             });
-            this.state = State::Open(Box::new(opened));
+            this.state = HandshakeState::Open(Box::new(opened));
         };
         if std::mem::take(&mut this.is_shutdown_due) {
             connection.graceful_shutdown();

@@ -12,11 +12,11 @@ use std::{
 use h2::{Ping, PingPong};
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::activity::Activity;
+use super::activity::ConnectionActivity;
 
-pub(super) struct Keepalive {
+pub(super) struct KeepalivePinger {
     pings: PingPong,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionActivity>,
     interval: Duration,
     timeout: Duration,
     timer: Pin<Box<Sleep>>,
@@ -24,11 +24,11 @@ pub(super) struct Keepalive {
     sent: Option<Instant>,
 }
 
-impl Keepalive {
+impl KeepalivePinger {
     /// Pings after `interval` without traffic, and waits `timeout` for a response.
     pub(super) fn new(
         pings: PingPong,
-        activity: Arc<Activity>,
+        activity: Arc<ConnectionActivity>,
         interval: Duration,
         timeout: Duration,
     ) -> Self {

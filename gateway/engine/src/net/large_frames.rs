@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{
     pings::{HEADER, PREFACE},
-    reading::Reader,
+    reading::ReadFilter,
 };
 
 /// The maximum frame size that is advertised to clients. An SDK's batch fits into it.
@@ -116,7 +116,7 @@ impl LargeFrames {
     }
 }
 
-impl Reader for LargeFrames {
+impl ReadFilter for LargeFrames {
     fn poll_read(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
@@ -169,7 +169,7 @@ fn with_length(mut header: Header, length: u32) -> Header {
 mod tests {
     use rand::{Rng, SeedableRng, rngs::StdRng};
 
-    use super::{super::reading::Pieces, *};
+    use super::{super::reading::ChunkedStream, *};
 
     const USUAL: u32 = 100;
 
@@ -219,7 +219,7 @@ mod tests {
                 }
             }
             let (longest, most_room) = (1 << (seed / 2 % 12), 1 << (seed / 24));
-            let pieces = Pieces::new(&sent, || random.random_range(1..=longest));
+            let pieces = ChunkedStream::new(&sent, || random.random_range(1..=longest));
             let (mut stream, mut got) = (frames(permits).over(pieces), Vec::new());
             loop {
                 let mut room = vec![0; random.random_range(1..=most_room)];

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{activity::Activity, server::Limits};
+use super::{activity::ConnectionActivity, server::Limits};
 
 /// Time for requests in flight when the server stops.
 const DRAIN: Duration = Duration::from_secs(5);
@@ -25,7 +25,7 @@ const AFTER_ONE: Duration = Duration::from_millis(100);
 pub(super) const FAR: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum LifetimeAction {
     Stay,
     Leave,
     Close,
@@ -34,7 +34,7 @@ pub(super) enum Verdict {
 /// Tracks the deadlines of one connection.
 pub(super) struct ConnectionLifetime<'a> {
     limits: &'a Limits,
-    activity: &'a Activity,
+    activity: &'a ConnectionActivity,
     /// When the connection reaches its maximum age.
     old: Option<Instant>,
     /// When the connection is closed forcibly, once a graceful shutdown has started.
@@ -44,7 +44,7 @@ pub(super) struct ConnectionLifetime<'a> {
 }
 
 impl<'a> ConnectionLifetime<'a> {
-    pub(super) fn new(limits: &'a Limits, activity: &'a Activity) -> Self {
+    pub(super) fn new(limits: &'a Limits, activity: &'a ConnectionActivity) -> Self {
         // Jitter keeps clients that connected together from reconnecting together.
         let spread = rand::random_range(0.9..1.1);
         let old = limits.age.map(|age| activity.opened + age.mul_f64(spread));
@@ -96,21 +96,21 @@ impl<'a> ConnectionLifetime<'a> {
         self.old.map_or(silent, |old| old.min(silent))
     }
 
-    pub(super) fn verdict(&mut self) -> Verdict {
+    pub(super) fn verdict(&mut self) -> LifetimeAction {
         let now = Instant::now();
         if let Some(deadline) = self.deadline {
             return match (now >= deadline, self.asked) {
-                (true, _) => Verdict::Close,
-                (false, _) if self.awaits_first(now) => Verdict::Stay,
-                (false, true) => Verdict::Stay,
+                (true, _) => LifetimeAction::Close,
+                (false, _) if self.awaits_first(now) => LifetimeAction::Stay,
+                (false, true) => LifetimeAction::Stay,
                 (false, false) => self.leave(),
             };
         }
         if self.asked {
-            return Verdict::Stay;
+            return LifetimeAction::Stay;
         }
         if self.activity.is_silent() && now >= self.activity.opened + self.limits.header_timeout {
-            return Verdict::Close;
+            return LifetimeAction::Close;
         }
         if !self.limits.keep_alive && self.activity.answered() > 0 {
             self.deadline = Some(now + DRAIN);
@@ -128,7 +128,7 @@ impl<'a> ConnectionLifetime<'a> {
             self.deadline = Some(now + DRAIN);
             return self.leave();
         }
-        Verdict::Stay
+        LifetimeAction::Stay
     }
 
     /// Whether the server is stopping and the first request may still be in transit.
@@ -138,9 +138,9 @@ impl<'a> ConnectionLifetime<'a> {
         self.stopping && !self.asked && self.activity.requests() == 0 && patience
     }
 
-    fn leave(&mut self) -> Verdict {
+    fn leave(&mut self) -> LifetimeAction {
         self.asked = true;
-        Verdict::Leave
+        LifetimeAction::Leave
     }
 }
 
@@ -153,8 +153,8 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     /// Returns a connection of this age that completed `requests` when it opened.
-    fn connection(age: Duration, requests: u32) -> Arc<Activity> {
-        let mut activity = Arc::new(Activity::new());
+    fn connection(age: Duration, requests: u32) -> Arc<ConnectionActivity> {
+        let mut activity = Arc::new(ConnectionActivity::new());
         for _ in 0..requests {
             drop(activity.begin());
         }
@@ -174,18 +174,18 @@ mod tests {
             ..Limits::default()
         };
         for (age, requests, verdict) in [
-            (9, 0, Verdict::Stay),
-            (10, 0, Verdict::Close),
-            (59, 1, Verdict::Stay),
-            (61, 1, Verdict::Leave),
-            (700, 1, Verdict::Leave),
+            (9, 0, LifetimeAction::Stay),
+            (10, 0, LifetimeAction::Close),
+            (59, 1, LifetimeAction::Stay),
+            (61, 1, LifetimeAction::Leave),
+            (700, 1, LifetimeAction::Leave),
         ] {
             let activity = connection(age * SECOND, requests);
             let mut watch = ConnectionLifetime::new(&limits, &activity);
             assert_eq!(watch.verdict(), verdict, "{age} s, {requests} requests");
             assert!(watch.next() <= Instant::now() + 61 * SECOND);
         }
-        for (age, verdict) in [(11, Verdict::Stay), (61, Verdict::Leave)] {
+        for (age, verdict) in [(11, LifetimeAction::Stay), (61, LifetimeAction::Leave)] {
             let activity = connection(age * SECOND, 0);
             activity.greet();
             let mut watch = ConnectionLifetime::new(&limits, &activity);
@@ -199,7 +199,7 @@ mod tests {
         let activity = connection(3600 * SECOND, 1);
         assert_eq!(
             ConnectionLifetime::new(&for_ever, &activity).verdict(),
-            Verdict::Stay
+            LifetimeAction::Stay
         );
         let once = Limits {
             keep_alive: false,
@@ -208,7 +208,7 @@ mod tests {
         let activity = connection(SECOND, 1);
         assert_eq!(
             ConnectionLifetime::new(&once, &activity).verdict(),
-            Verdict::Leave
+            LifetimeAction::Leave
         );
     }
 
@@ -222,48 +222,48 @@ mod tests {
         let _request = activity.begin();
         assert_eq!(
             ConnectionLifetime::new(&limits, &activity).verdict(),
-            Verdict::Stay
+            LifetimeAction::Stay
         );
         // Without a grace period, an old connection is shut down gracefully and never closed
         // forcibly.
         let activity = connection(700 * SECOND, 1);
         let _request = activity.begin();
         let mut watch = ConnectionLifetime::new(&limits, &activity);
-        assert_eq!(watch.verdict(), Verdict::Leave);
-        assert_eq!(watch.verdict(), Verdict::Stay);
+        assert_eq!(watch.verdict(), LifetimeAction::Leave);
+        assert_eq!(watch.verdict(), LifetimeAction::Stay);
         // The deadline does apply when the server stops.
         watch.stop();
-        assert_eq!(watch.verdict(), Verdict::Stay);
+        assert_eq!(watch.verdict(), LifetimeAction::Stay);
         assert!(watch.next() <= Instant::now() + DRAIN);
         watch.deadline = Some(Instant::now());
-        assert_eq!(watch.verdict(), Verdict::Close);
+        assert_eq!(watch.verdict(), LifetimeAction::Close);
     }
 
     #[test]
     fn stop_is_graceful_and_waits_for_new_connections() {
         let limits = Limits::default();
-        for (requests, verdict) in [(0, Verdict::Stay), (1, Verdict::Leave)] {
+        for (requests, verdict) in [(0, LifetimeAction::Stay), (1, LifetimeAction::Leave)] {
             let activity = connection(SECOND, requests);
             let mut watch = ConnectionLifetime::new(&limits, &activity);
             watch.stop();
             assert_eq!((watch.is_stopping(), watch.verdict()), (true, verdict));
-            assert_eq!(watch.verdict(), Verdict::Stay);
+            assert_eq!(watch.verdict(), LifetimeAction::Stay);
             watch.deadline = Some(Instant::now() + DRAIN - FIRST_REQUEST);
             let next = if requests == 0 {
-                Verdict::Leave
+                LifetimeAction::Leave
             } else {
-                Verdict::Stay
+                LifetimeAction::Stay
             };
             assert_eq!(watch.verdict(), next);
         }
         let activity = connection(SECOND, 0);
         let mut watch = ConnectionLifetime::new(&limits, &activity);
         watch.stop();
-        assert_eq!(watch.verdict(), Verdict::Stay);
+        assert_eq!(watch.verdict(), LifetimeAction::Stay);
         let _request = activity.begin();
         assert_eq!(
             watch.verdict(),
-            Verdict::Leave,
+            LifetimeAction::Leave,
             "the first request has arrived"
         );
     }

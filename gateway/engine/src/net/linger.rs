@@ -32,21 +32,21 @@ const PIECE_BYTES: usize = 16 << 10;
 
 /// A connection that lingers after its last response.
 #[derive(Debug)]
-pub(super) struct Lingering<S> {
+pub(super) struct LingeringStream<S> {
     stream: S,
     /// When data last arrived.
     heard: Instant,
-    end: Option<End>,
+    end: Option<LingerDeadlines>,
 }
 
 /// The deadlines for lingering.
 #[derive(Debug)]
-struct End {
+struct LingerDeadlines {
     latest: Instant,
     silence: Pin<Box<Sleep>>,
 }
 
-impl<S> Lingering<S> {
+impl<S> LingeringStream<S> {
     pub(super) fn new(stream: S) -> Self {
         Self {
             stream,
@@ -56,7 +56,7 @@ impl<S> Lingering<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> Lingering<S> {
+impl<S: AsyncRead + Unpin> LingeringStream<S> {
     /// Discards input until the client closes, becomes idle or runs out of time.
     fn poll_rest(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let Some(end) = &mut self.end else {
@@ -79,7 +79,7 @@ impl<S: AsyncRead + Unpin> Lingering<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Lingering<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for LingeringStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -94,7 +94,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Lingering<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -126,7 +126,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
             if now.duration_since(self.heard) > JUST_NOW {
                 return Poll::Ready(Ok(()));
             }
-            self.end = Some(End {
+            self.end = Some(LingerDeadlines {
                 latest: now + LINGER_MAX,
                 silence: Box::pin(sleep_until(now + SILENCE)),
             });
@@ -144,7 +144,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn sending_client_can_read_the_response() {
         let (mut client, server) = duplex(1024);
-        let mut server = Lingering::new(server);
+        let mut server = LingeringStream::new(server);
         client.write_all(b"head").await.unwrap();
         assert_eq!(server.read(&mut [0; 4]).await.unwrap(), 4);
         server.write_all(b"refused").await.unwrap();
@@ -175,7 +175,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn idle_connection_closes_immediately() {
         let (_client, server) = duplex(1024);
-        let mut server = Lingering::new(server);
+        let mut server = LingeringStream::new(server);
         tokio::time::sleep(JUST_NOW * 2).await;
         let began = Instant::now();
         server.shutdown().await.unwrap();

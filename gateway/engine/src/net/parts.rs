@@ -59,19 +59,19 @@ impl Buf for Parts {
 pub(super) struct Registry(Arc<Mutex<BTreeMap<usize, Bytes>>>);
 
 /// Keeps buffers registered until it is dropped.
-pub(super) struct Registered {
+pub(super) struct RegisteredBuffer {
     registry: Registry,
     addresses: Vec<usize>,
 }
 
 impl Registry {
-    pub(super) fn register(&self, message: &Parts) -> Registered {
+    pub(super) fn register(&self, message: &Parts) -> RegisteredBuffer {
         let large = message.parts.iter().filter(|part| part.len() >= SHARED_MIN);
         let enter = |part: &Bytes| {
             self.parts().insert(part.as_ptr().addr(), part.clone());
             part.as_ptr().addr()
         };
-        Registered {
+        RegisteredBuffer {
             registry: self.clone(),
             addresses: large.map(enter).collect(),
         }
@@ -92,7 +92,7 @@ impl Registry {
     }
 }
 
-impl Drop for Registered {
+impl Drop for RegisteredBuffer {
     fn drop(&mut self) {
         for address in &self.addresses {
             self.registry.parts().remove(address);

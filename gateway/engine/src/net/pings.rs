@@ -17,7 +17,7 @@ use tokio::{
     time::{Instant, Sleep, sleep},
 };
 
-use super::activity::Activity;
+use super::activity::ConnectionActivity;
 
 /// The number of early pings that are tolerated, as in grpc-go.
 const STRIKES_MAX: u32 = 2;
@@ -43,23 +43,23 @@ pub struct Policy {
 #[derive(Debug)]
 pub struct PingLimited<S> {
     stream: S,
-    frames: Frames,
+    frames: FrameTracker,
     /// Outgoing frames. A GOAWAY can only be inserted between two of them.
-    answers: Frames,
+    answers: FrameTracker,
     /// Set once the client has violated the policy.
     closing: Option<GoAway>,
     /// `None` if pings are not limited.
     enforcer: Option<PingEnforcer>,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionActivity>,
 }
 
 impl<S> PingLimited<S> {
     /// Wraps a new connection.
-    pub fn new(stream: S, policy: Option<Policy>, activity: Arc<Activity>) -> Self {
+    pub fn new(stream: S, policy: Option<Policy>, activity: Arc<ConnectionActivity>) -> Self {
         Self {
             stream,
-            frames: Frames::after(PREFACE),
-            answers: Frames::after(0),
+            frames: FrameTracker::after(PREFACE),
+            answers: FrameTracker::after(0),
             closing: None,
             enforcer: policy.map(PingEnforcer::new),
             activity,
@@ -228,7 +228,7 @@ const FLAG_ACK: u8 = 1;
 
 /// Tracks frame boundaries without parsing payloads.
 #[derive(Debug)]
-struct Frames {
+struct FrameTracker {
     /// Bytes until the next header.
     skip: usize,
     header: [u8; HEADER],
@@ -239,7 +239,7 @@ struct Frames {
     last_stream: u32,
 }
 
-impl Frames {
+impl FrameTracker {
     /// Expects the first frame after `skip` bytes.
     fn after(skip: usize) -> Self {
         Self {
@@ -343,7 +343,7 @@ mod tests {
             bytes.extend(frame(kind, flags, length));
         }
         for size in [1, 2, 7, 9, 10, 64, bytes.len()] {
-            let mut frames = Frames::after(PREFACE);
+            let mut frames = FrameTracker::after(PREFACE);
             let pings: u32 = bytes.chunks(size).map(|chunk| frames.pings(chunk)).sum();
             assert_eq!(pings, 2, "in chunks of {size}");
         }
@@ -352,7 +352,7 @@ mod tests {
     #[test]
     fn http2_starts_with_the_first_frame() {
         let bytes = [vec![b'P'; PREFACE], frame(4, 0, 0)].concat();
-        let mut frames = Frames::after(PREFACE);
+        let mut frames = FrameTracker::after(PREFACE);
         frames.pings(&bytes[..bytes.len() - 1]);
         assert!(!frames.has_begun);
         frames.pings(&bytes[bytes.len() - 1..]);
@@ -369,7 +369,7 @@ mod tests {
             }),
         ] {
             let (mut client, server) = tokio::io::duplex(1024);
-            let activity = Arc::new(Activity::new());
+            let activity = Arc::new(ConnectionActivity::new());
             let mut server = PingLimited::new(server, policy, activity.clone());
             let mut buffer = [0; 64];
             client.write_all(&[b'P'; PREFACE]).await.unwrap();
@@ -389,7 +389,7 @@ mod tests {
         };
         for is_whole in [true, false] {
             let (mut client, server) = tokio::io::duplex(4096);
-            let activity = Arc::new(Activity::new());
+            let activity = Arc::new(ConnectionActivity::new());
             let mut server = PingLimited::new(server, Some(policy), activity);
             let settings = frame(4, 0, 6);
             let sent = if is_whole { settings.len() } else { HEADER };

@@ -14,7 +14,7 @@ use std::{
 
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::reading::Reader;
+use super::reading::ReadFilter;
 
 /// Reads of at least this size bypass the buffer.
 const DIRECT_MIN: usize = 32 << 10;
@@ -59,7 +59,7 @@ impl ReadAhead {
     }
 }
 
-impl Reader for ReadAhead {
+impl ReadFilter for ReadAhead {
     fn poll_read(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
@@ -93,7 +93,7 @@ mod tests {
     use rand::{Rng, SeedableRng, rngs::StdRng};
     use tokio::io::AsyncReadExt;
 
-    use super::{super::reading::Pieces, *};
+    use super::{super::reading::ChunkedStream, *};
 
     const CAPACITY: usize = 64 << 10;
 
@@ -102,7 +102,7 @@ mod tests {
         let read = async |seed: u64| {
             let mut random = StdRng::seed_from_u64(seed);
             let sent: Vec<u8> = (0..400_000).map(|_| random.random()).collect();
-            let pieces = Pieces::new(&sent, || random.random_range(1..90_000));
+            let pieces = ChunkedStream::new(&sent, || random.random_range(1..90_000));
             let capacity = [1, 100, CAPACITY, 4 * CAPACITY][seed as usize % 4];
             let (mut stream, mut got) = (ReadAhead::new(capacity).over(pieces), Vec::new());
             while got.len() < sent.len() {
@@ -120,7 +120,7 @@ mod tests {
 
     #[tokio::test]
     async fn small_reads_share_one_system_call_and_release_the_buffer() {
-        let mut pieces = Pieces::new(&[7; CAPACITY], || CAPACITY);
+        let mut pieces = ChunkedStream::new(&[7; CAPACITY], || CAPACITY);
         let mut ahead = ReadAhead::new(CAPACITY);
         for _ in 0..16 {
             let mut room = [0; CAPACITY / 16];

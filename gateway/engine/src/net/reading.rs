@@ -9,7 +9,7 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A filter for the reads of a connection.
-pub(super) trait Reader: Unpin {
+pub(super) trait ReadFilter: Unpin {
     /// As [`AsyncRead::poll_read`].
     fn poll_read(
         &mut self,
@@ -19,21 +19,21 @@ pub(super) trait Reader: Unpin {
     ) -> Poll<io::Result<()>>;
 
     /// Applies this filter to `stream`.
-    fn over<S>(self, stream: S) -> Reading<Self, S>
+    fn over<S>(self, stream: S) -> FilteredStream<Self, S>
     where
         Self: Sized,
     {
         let reader = self;
-        Reading { reader, stream }
+        FilteredStream { reader, stream }
     }
 }
 
-pub(super) struct Reading<R, S> {
+pub(super) struct FilteredStream<R, S> {
     reader: R,
     stream: S,
 }
 
-impl<R: Reader, S: AsyncRead + Unpin> AsyncRead for Reading<R, S> {
+impl<R: ReadFilter, S: AsyncRead + Unpin> AsyncRead for FilteredStream<R, S> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -44,7 +44,7 @@ impl<R: Reader, S: AsyncRead + Unpin> AsyncRead for Reading<R, S> {
     }
 }
 
-impl<R: Reader, S: AsyncWrite + Unpin> AsyncWrite for Reading<R, S> {
+impl<R: ReadFilter, S: AsyncWrite + Unpin> AsyncWrite for FilteredStream<R, S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -76,7 +76,7 @@ impl<R: Reader, S: AsyncWrite + Unpin> AsyncWrite for Reading<R, S> {
 
 /// A test stream that returns bytes in pieces, and is pending before each.
 #[cfg(test)]
-pub(super) struct Pieces {
+pub(super) struct ChunkedStream {
     left: std::collections::VecDeque<bytes::Bytes>,
     has_paused: bool,
     /// The number of reads that returned data.
@@ -84,7 +84,7 @@ pub(super) struct Pieces {
 }
 
 #[cfg(test)]
-impl Pieces {
+impl ChunkedStream {
     pub(super) fn new(bytes: &[u8], mut length: impl FnMut() -> usize) -> Self {
         let mut bytes = bytes::Bytes::copy_from_slice(bytes);
         let next = || (!bytes.is_empty()).then(|| bytes.split_to(length().min(bytes.len())));
@@ -97,7 +97,7 @@ impl Pieces {
 }
 
 #[cfg(test)]
-impl AsyncRead for Pieces {
+impl AsyncRead for ChunkedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -31,16 +31,16 @@ use tower::Service;
 
 use super::{
     accept::accept_evicting,
-    activity::{Activity, ClientAddress, Counted},
+    activity::{ClientAddress, ConnectionActivity, CountedService},
     grpc_server,
     large_frames::{LargeFrames, WHOLE_CONNECTIONS},
-    lifetime::{ConnectionLifetime, FAR, FIRST_REQUEST, Verdict},
-    linger::Lingering,
+    lifetime::{ConnectionLifetime, FAR, FIRST_REQUEST, LifetimeAction},
+    linger::LingeringStream,
     listener::{Listener, Stream},
     pings::{PingLimited, Policy},
     read_ahead::ReadAhead,
-    reading::Reader,
-    service::{AnyError, AnyService, Typed},
+    reading::ReadFilter,
+    service::{AnyError, AnyService, TowerAdapter},
     subtasks::{RequestExecutor, Subtasks},
     tls::Encryption,
 };
@@ -181,7 +181,11 @@ impl Server {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<AnyError>,
     {
-        self.serve_any(listener, Served::Http(Arc::new(Typed(service))), stop)
+        self.serve_any(
+            listener,
+            RequestService::Http(Arc::new(TowerAdapter(service))),
+            stop,
+        )
     }
 
     /// Like [`Server::serve`], for unary gRPC calls.
@@ -191,7 +195,7 @@ impl Server {
         service: impl grpc_server::Service,
         stop: CancellationToken,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let served = Served::Grpc {
+        let served = RequestService::Grpc {
             service: Arc::new(service),
             whole_frames: Arc::new(Semaphore::new(WHOLE_CONNECTIONS)),
         };
@@ -199,11 +203,11 @@ impl Server {
     }
 
     #[boxed]
-    async fn serve_any(self, listener: Listener, served: Served, stop: CancellationToken) {
+    async fn serve_any(self, listener: Listener, served: RequestService, stop: CancellationToken) {
         let this = Arc::new(self);
         let limit = this.limits.connections;
         let serve = |stream, stop| {
-            let (this, activity) = (this.clone(), Arc::new(Activity::new()));
+            let (this, activity) = (this.clone(), Arc::new(ConnectionActivity::new()));
             let connection = this.connection(stream, activity.clone(), served.clone(), stop);
             (connection, Some(activity))
         };
@@ -213,8 +217,8 @@ impl Server {
     async fn connection(
         self: Arc<Self>,
         stream: Stream,
-        activity: Arc<Activity>,
-        served: Served,
+        activity: Arc<ConnectionActivity>,
+        served: RequestService,
         stop: CancellationToken,
     ) {
         let client = stream.peer();
@@ -235,20 +239,21 @@ impl Server {
             ConnectionLifetime::new(limits, &activity),
         );
         match served {
-            Served::Http(service) => {
-                let service = Counted::new(service, activity.clone(), client.map(ClientAddress));
+            RequestService::Http(service) => {
+                let service =
+                    CountedService::new(service, activity.clone(), client.map(ClientAddress));
                 let builder = self.builder(executor);
                 let connection = pin!(builder.serve_connection(TokioIo::new(wire), service));
                 let shut_down = auto::Connection::graceful_shutdown;
                 run(connection, shut_down, subtasks, watch, &stop).await;
             }
-            Served::Grpc {
+            RequestService::Grpc {
                 service,
                 whole_frames,
             } => {
                 let wire = Box::new(LargeFrames::new(limits.frame_size, whole_frames).over(wire));
                 let activity = activity.clone();
-                let connection = pin!(grpc_server::Connection::new(
+                let connection = pin!(grpc_server::GrpcConnection::new(
                     wire, limits, service, executor, activity, client
                 ));
                 run(
@@ -264,14 +269,21 @@ impl Server {
     }
 
     /// Adds buffering, TLS and ping enforcement to a connection.
-    async fn open(&self, stream: Stream, activity: &Arc<Activity>) -> Option<Box<dyn Wire>> {
-        let (stream, is_grpc) = (Lingering::new(stream), self.versions == Versions::Http2);
+    async fn open(
+        &self,
+        stream: Stream,
+        activity: &Arc<ConnectionActivity>,
+    ) -> Option<Box<dyn ConnectionIo>> {
+        let (stream, is_grpc) = (
+            LingeringStream::new(stream),
+            self.versions == Versions::Http2,
+        );
         // The buffer is below TLS, which by itself reads only 4 KiB at a time.
         let read_buffer = self
             .limits
             .read_buffer
             .or(is_grpc.then_some(GRPC_READ_BUFFER));
-        let stream: Box<dyn Wire> = match read_buffer {
+        let stream: Box<dyn ConnectionIo> = match read_buffer {
             Some(capacity) => Box::new(ReadAhead::new(capacity).over(stream)),
             None => Box::new(stream),
         };
@@ -333,7 +345,7 @@ impl Server {
 
 /// The service that handles requests.
 #[derive(Clone)]
-enum Served {
+enum RequestService {
     Http(Arc<dyn AnyService>),
     Grpc {
         service: Arc<dyn grpc_server::AnyService>,
@@ -362,14 +374,14 @@ async fn run<C: Future<Output = Result<(), impl Display>>>(
             () = sleep_until(watch.next()) => {}
         }
         match watch.verdict() {
-            Verdict::Stay => {}
-            Verdict::Leave => shut_down(connection.as_mut()),
-            Verdict::Close => return,
+            LifetimeAction::Stay => {}
+            LifetimeAction::Leave => shut_down(connection.as_mut()),
+            LifetimeAction::Close => return,
         }
     }
 }
 
 /// The byte stream of a connection, with or without TLS.
-pub(super) trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(super) trait ConnectionIo: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Wire for S {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> ConnectionIo for S {}

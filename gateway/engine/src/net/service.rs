@@ -24,9 +24,9 @@ pub(super) trait AnyService: Send + Sync {
 }
 
 /// Adapts a tower service to [`AnyService`].
-pub(super) struct Typed<S>(pub(super) S);
+pub(super) struct TowerAdapter<S>(pub(super) S);
 
-impl<S, B> AnyService for Typed<S>
+impl<S, B> AnyService for TowerAdapter<S>
 where
     S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
     S: Clone + Send + Sync + 'static,

@@ -8,7 +8,7 @@ use protos::{Budget, FormatError};
 
 use super::body::{self, Pace};
 use crate::batch::{
-    CodecError, Exhausted, MemoryBudget, Refusal, RefusalKind, Reservation, Tenant,
+    BudgetExhausted, CodecError, MemoryBudget, Refusal, RefusalKind, Reservation, Tenant,
 };
 
 /// The smallest amount of memory that a translator is given.
@@ -50,12 +50,14 @@ impl Share {
     /// # Errors
     /// If not enough memory is available. The numbers in the error include what the request already
     /// holds.
-    pub fn take(&mut self, bytes: u64) -> Result<(), Exhausted> {
+    pub fn take(&mut self, bytes: u64) -> Result<(), BudgetExhausted> {
         let held = self.bytes();
-        self.reservation.grow(bytes).map_err(|exhausted| Exhausted {
-            wanted: exhausted.wanted.saturating_add(held),
-            free: exhausted.free.saturating_add(held),
-        })
+        self.reservation
+            .grow(bytes)
+            .map_err(|exhausted| BudgetExhausted {
+                wanted: exhausted.wanted.saturating_add(held),
+                free: exhausted.free.saturating_add(held),
+            })
     }
 
     /// Like [`Share::take`], but returns the refusal for the client.
@@ -142,8 +144,8 @@ impl Share {
 
     /// The refusal for a failed reservation. It is retryable unless the request exceeds the whole
     /// budget.
-    pub fn no_memory(&self, exhausted: Exhausted) -> Refusal {
-        let (Exhausted { wanted, free }, limit) = (exhausted, self.memory.limit());
+    pub fn no_memory(&self, exhausted: BudgetExhausted) -> Refusal {
+        let (BudgetExhausted { wanted, free }, limit) = (exhausted, self.memory.limit());
         if wanted > limit {
             return too_large(format!(
                 "request needs more memory than the whole budget of {limit} bytes: send smaller \
@@ -165,10 +167,10 @@ impl Share {
 
     /// Like [`Share::unread`], for a body read with a capped limit. `limit` is the size limit
     /// before [`Share::cap`].
-    pub(super) fn read_failed(&self, error: body::Error, limit: u64) -> Refusal {
+    pub(super) fn read_failed(&self, error: body::BodyError, limit: u64) -> Refusal {
         match error {
-            body::Error::TooLarge { limit: capped } if capped < limit => {
-                self.no_memory(Exhausted {
+            body::BodyError::TooLarge { limit: capped } if capped < limit => {
+                self.no_memory(BudgetExhausted {
                     wanted: u64::MAX,
                     free: 0,
                 })
@@ -178,13 +180,13 @@ impl Share {
     }
 
     /// The refusal for a body that could not be read.
-    pub fn unread(&self, error: body::Error) -> Refusal {
+    pub fn unread(&self, error: body::BodyError) -> Refusal {
         match error {
-            body::Error::TooLarge { .. } => too_large(error.to_string()),
-            body::Error::Exhausted(exhausted) => self.no_memory(exhausted),
+            body::BodyError::TooLarge { .. } => too_large(error.to_string()),
+            body::BodyError::Exhausted(exhausted) => self.no_memory(exhausted),
             // Network problems are temporary, so the client must retry.
-            body::Error::Slow => Refusal::unavailable("slow", error.to_string()),
-            body::Error::Broken => Refusal::unavailable("broken", error.to_string()),
+            body::BodyError::Slow => Refusal::unavailable("slow", error.to_string()),
+            body::BodyError::Broken => Refusal::unavailable("broken", error.to_string()),
         }
     }
 

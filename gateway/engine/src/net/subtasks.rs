@@ -29,19 +29,19 @@ const ROUNDS_MAX: usize = 16;
 /// cores. It is a few dozen times the cost of a handoff.
 const HEAVY: Duration = Duration::from_micros(250);
 
-/// Bits of [`Shared::state`].
+/// Bits of [`SubtaskQueue::state`].
 const POLLING: u8 = 1;
 const WOKEN: u8 = 2;
 
 /// The subtasks of one connection. Dropping this cancels them.
 pub(super) struct Subtasks {
-    shared: Arc<Shared>,
+    shared: Arc<SubtaskQueue>,
     waker: Waker,
     running: FuturesUnordered<BoxFuture<'static, ()>>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct SubtaskQueue {
     state: AtomicU8,
     task: AtomicWaker,
     started: Mutex<Vec<BoxFuture<'static, ()>>>,
@@ -49,7 +49,7 @@ struct Shared {
 
 /// Starts futures as subtasks.
 #[derive(Clone)]
-pub(super) struct Executor(Arc<Shared>);
+pub(super) struct Executor(Arc<SubtaskQueue>);
 
 /// Starts request handlers: as subtasks while they are cheap, and as tasks otherwise.
 #[derive(Clone)]
@@ -61,7 +61,7 @@ pub(super) struct RequestExecutor {
 
 impl Subtasks {
     pub(super) fn new() -> Self {
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(SubtaskQueue::default());
         Self {
             waker: shared.clone().into(),
             shared,
@@ -117,13 +117,13 @@ impl Drop for Subtasks {
     }
 }
 
-impl Shared {
+impl SubtaskQueue {
     fn started(&self) -> MutexGuard<'_, Vec<BoxFuture<'static, ()>>> {
         self.started.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Wake for Shared {
+impl Wake for SubtaskQueue {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }

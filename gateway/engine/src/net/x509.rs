@@ -30,7 +30,7 @@ pub(super) struct Certificate<'a> {
     issuer: &'a [u8],
     /// The validity period, in Unix seconds.
     good: (i64, i64),
-    key: Key<'a>,
+    key: PublicKey<'a>,
     /// The algorithm of the signature.
     algorithm: &'a [u8],
     signature: &'a [u8],
@@ -38,7 +38,7 @@ pub(super) struct Certificate<'a> {
 
 /// A public key.
 #[derive(Debug)]
-struct Key<'a> {
+struct PublicKey<'a> {
     /// The encoding including its tag and length.
     whole: &'a [u8],
     algorithm: &'a [u8],
@@ -48,16 +48,16 @@ struct Key<'a> {
 impl<'a> Certificate<'a> {
     /// Parses a certificate, or returns `None` if it is malformed.
     pub(super) fn parse(certificate: &'a CertificateDer<'_>) -> Option<Self> {
-        let mut outer = Values(Values(certificate).take(SEQUENCE)?.content);
+        let mut outer = DerReader(DerReader(certificate).take(SEQUENCE)?.content);
         let body = outer.take(SEQUENCE)?;
         let algorithm = outer.take(SEQUENCE)?.content;
         let signature = outer.take(BITS)?.bits()?;
-        let mut parts = Values(body.content);
+        let mut parts = DerReader(body.content);
         let is_v1 = parts.take(VERSION).is_none();
         parts.take(INTEGER)?;
         parts.take(SEQUENCE)?;
         let issuer = parts.take(SEQUENCE)?.content;
-        let mut times = Values(parts.take(SEQUENCE)?.content);
+        let mut times = DerReader(parts.take(SEQUENCE)?.content);
         let good = (times.time()?, times.time()?);
         parts.take(SEQUENCE)?;
         Some(Self {
@@ -65,7 +65,7 @@ impl<'a> Certificate<'a> {
             is_v1,
             issuer,
             good,
-            key: Key::parse(parts.take(SEQUENCE)?.whole)?,
+            key: PublicKey::parse(parts.take(SEQUENCE)?.whole)?,
             algorithm,
             signature,
         })
@@ -91,7 +91,7 @@ impl<'a> Certificate<'a> {
         authority: &TrustAnchor<'_>,
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> bool {
-        let Some(key) = Key::of(authority) else {
+        let Some(key) = PublicKey::of(authority) else {
             return false;
         };
         let fits = |algorithm: &&&dyn SignatureVerificationAlgorithm| {
@@ -124,9 +124,9 @@ impl<'a> Certificate<'a> {
     }
 }
 
-impl<'a> Key<'a> {
+impl<'a> PublicKey<'a> {
     fn parse(whole: &'a [u8]) -> Option<Self> {
-        let content = Values(whole).take(SEQUENCE)?.content;
+        let content = DerReader(whole).take(SEQUENCE)?.content;
         Self::of_content(content, whole)
     }
 
@@ -136,7 +136,7 @@ impl<'a> Key<'a> {
     }
 
     fn of_content(content: &'a [u8], whole: &'a [u8]) -> Option<Self> {
-        let mut parts = Values(content);
+        let mut parts = DerReader(content);
         Some(Self {
             whole,
             algorithm: parts.take(SEQUENCE)?.content,
@@ -158,18 +158,18 @@ impl<'a> Key<'a> {
 }
 
 /// A sequence of DER-encoded values.
-struct Values<'a>(&'a [u8]);
+struct DerReader<'a>(&'a [u8]);
 
 /// An encoded value.
-struct Value<'a> {
+struct DerValue<'a> {
     content: &'a [u8],
     /// The encoding including its tag and length.
     whole: &'a [u8],
 }
 
-impl<'a> Values<'a> {
+impl<'a> DerReader<'a> {
     /// Reads the next value if it has this tag.
-    fn take(&mut self, tag: u8) -> Option<Value<'a>> {
+    fn take(&mut self, tag: u8) -> Option<DerValue<'a>> {
         let (&found, rest) = self.0.split_first()?;
         let (&first, rest) = rest.split_first()?;
         if found != tag {
@@ -189,7 +189,7 @@ impl<'a> Values<'a> {
         let (content, rest) = rest.split_at_checked(length)?;
         let whole = &self.0[..self.0.len() - rest.len()];
         self.0 = rest;
-        Some(Value { content, whole })
+        Some(DerValue { content, whole })
     }
 
     /// Reads a time, as Unix seconds.
@@ -210,7 +210,7 @@ impl<'a> Values<'a> {
     }
 }
 
-impl<'a> Value<'a> {
+impl<'a> DerValue<'a> {
     /// The content of a bit string without unused bits.
     fn bits(&self) -> Option<&'a [u8]> {
         match self.content.split_first()? {
@@ -243,8 +243,8 @@ pub(super) mod tests {
             let [high, low] = u16::try_from(content.len()).unwrap().to_be_bytes();
             [&[SEQUENCE, 0x82, high, low], &content[..]].concat()
         };
-        let mut parts = Values(Values(new).take(SEQUENCE).unwrap().content);
-        let mut body = Values(parts.take(SEQUENCE).unwrap().content);
+        let mut parts = DerReader(DerReader(new).take(SEQUENCE).unwrap().content);
+        let mut body = DerReader(parts.take(SEQUENCE).unwrap().content);
         body.take(VERSION).unwrap();
         let kinds = [INTEGER, SEQUENCE, SEQUENCE, SEQUENCE, SEQUENCE, SEQUENCE];
         let signed = sequence(&kinds.map(|kind| body.take(kind).unwrap().whole));

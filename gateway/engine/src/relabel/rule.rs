@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 use md5::{Digest, Md5};
 use protos::prometheus::LabelSet;
 
-use super::{Scratch, pattern::Pattern, template::Template};
+use super::{Scratch, pattern::Pattern, template::ReplacementTemplate};
 
 /// The action of a relabeling rule.
 #[derive(syntax::Keyword, Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,8 +107,8 @@ impl std::error::Error for RuleError {}
 pub struct Rule {
     settings: Settings,
     pattern: Pattern,
-    target: Template,
-    replacement: Template,
+    target: ReplacementTemplate,
+    replacement: ReplacementTemplate,
 }
 
 impl Action {
@@ -136,8 +136,8 @@ impl Rule {
             message: error.to_string(),
         })?;
         Ok(Self {
-            target: Template::new(&settings.target_label, &pattern),
-            replacement: Template::new(&settings.replacement, &pattern),
+            target: ReplacementTemplate::new(&settings.target_label, &pattern),
+            replacement: ReplacementTemplate::new(&settings.replacement, &pattern),
             pattern,
             settings,
         })

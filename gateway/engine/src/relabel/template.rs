@@ -5,18 +5,18 @@ use super::pattern::{Captures, Pattern};
 /// A template that follows Go's rules: a name extends over all letters, digits and underscores
 /// (`$1x` is the group `1x`), and both `$$` and a `$` without a name are a literal dollar sign.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Template {
-    pieces: Vec<Piece>,
+pub(super) struct ReplacementTemplate {
+    pieces: Vec<TemplateSegment>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Piece {
+enum TemplateSegment {
     Text(String),
     /// The first of these groups that participated in the match.
     Group(Vec<usize>),
 }
 
-impl Template {
+impl ReplacementTemplate {
     /// Parses a template for the groups of `pattern`.
     pub(super) fn new(source: &str, pattern: &Pattern) -> Self {
         let mut pieces = Vec::new();
@@ -39,14 +39,14 @@ impl Template {
             let numbers = number(name).map_or_else(|| pattern.group_numbers(name), |it| vec![it]);
             if !numbers.is_empty() {
                 if !text.is_empty() {
-                    pieces.push(Piece::Text(std::mem::take(&mut text)));
+                    pieces.push(TemplateSegment::Text(std::mem::take(&mut text)));
                 }
-                pieces.push(Piece::Group(numbers));
+                pieces.push(TemplateSegment::Group(numbers));
             }
         }
         text.push_str(rest);
         if !text.is_empty() {
-            pieces.push(Piece::Text(text));
+            pieces.push(TemplateSegment::Text(text));
         }
         Self { pieces }
     }
@@ -56,8 +56,8 @@ impl Template {
         out.clear();
         for piece in &self.pieces {
             out.push_str(match piece {
-                Piece::Text(text) => text,
-                Piece::Group(numbers) => numbers
+                TemplateSegment::Text(text) => text,
+                TemplateSegment::Group(numbers) => numbers
                     .iter()
                     .find_map(|number| captures.group(*number, value))
                     .unwrap_or_default(),
@@ -101,7 +101,7 @@ mod tests {
         let pattern = Pattern::new("(?P<port>[0-9]+)|.*:(?P<port>[0-9]+)").unwrap();
         let mut out = String::new();
         let captures = pattern.captures("host:80").unwrap();
-        Template::new("${port}", &pattern).expand(&captures, "host:80", &mut out);
+        ReplacementTemplate::new("${port}", &pattern).expand(&captures, "host:80", &mut out);
         assert_eq!(out, "80");
     }
 
@@ -125,7 +125,7 @@ mod tests {
         ];
         for (source, expected) in table {
             let mut out = "old".to_owned();
-            Template::new(source, &pattern).expand(&captures, "aa", &mut out);
+            ReplacementTemplate::new(source, &pattern).expand(&captures, "aa", &mut out);
             assert_eq!(out, expected, "{source}");
         }
     }

@@ -10,16 +10,16 @@ use super::*;
 const GOLDEN: &str = include_str!("golden.json");
 
 #[derive(Deserialize)]
-struct Case {
+struct RelabelCase {
     name: String,
-    rules: Vec<Given>,
+    rules: Vec<RuleSpec>,
     labels: BTreeMap<String, String>,
     /// `None` if the label set is dropped.
     expect: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Deserialize)]
-struct Given {
+struct RuleSpec {
     action: Option<String>,
     #[serde(default)]
     source_labels: Vec<String>,
@@ -51,7 +51,7 @@ fn action(word: &str) -> Action {
     found.unwrap_or_else(|| panic!("no action {word}"))
 }
 
-impl Given {
+impl RuleSpec {
     fn compile(self) -> Rule {
         let default = Settings::default();
         Rule::new(Settings {
@@ -76,7 +76,7 @@ fn map(labels: &LabelSet) -> BTreeMap<String, String> {
 
 #[test]
 fn rules_match_prometheus() {
-    let cases: Vec<Case> = serde_json::from_str(GOLDEN).unwrap();
+    let cases: Vec<RelabelCase> = serde_json::from_str(GOLDEN).unwrap();
     assert!(cases.len() > 50);
     let mut scratch = Scratch::default();
     for action in ACTIONS {
@@ -87,7 +87,7 @@ fn rules_match_prometheus() {
         assert!(is_tried, "{action:?}");
     }
     for case in cases {
-        let rules = Rules::new(case.rules.into_iter().map(Given::compile));
+        let rules = Rules::new(case.rules.into_iter().map(RuleSpec::compile));
         let mut labels: LabelSet = case.labels.iter().collect();
         let kept = rules.apply(&mut labels, &mut scratch);
         let found = kept.then(|| map(&labels));

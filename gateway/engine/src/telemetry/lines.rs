@@ -48,18 +48,18 @@ pub struct OwnLine {
 
 /// The buffer of log lines. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Lines {
-    shared: Arc<Shared>,
+pub struct InternalLogBuffer {
+    shared: Arc<LogBufferState>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
-    buffer: Mutex<Buffer>,
+struct LogBufferState {
+    buffer: Mutex<LineBuffer>,
     more: Notify,
 }
 
 #[derive(Debug)]
-struct Buffer {
+struct LineBuffer {
     lines: VecDeque<OwnLine>,
     bytes: usize,
     lost: u64,
@@ -70,7 +70,7 @@ struct Buffer {
     subscription: u64,
 }
 
-impl Default for Buffer {
+impl Default for LineBuffer {
     fn default() -> Self {
         Self {
             lines: VecDeque::new(),
@@ -82,7 +82,7 @@ impl Default for Buffer {
     }
 }
 
-impl Buffer {
+impl LineBuffer {
     fn push(&mut self, line: OwnLine) {
         self.bytes += line.text.len();
         self.lines.push_back(line);
@@ -102,7 +102,7 @@ impl Buffer {
     }
 }
 
-impl Lines {
+impl InternalLogBuffer {
     /// Subscribes to buffered and future lines, replacing any previous subscription.
     pub fn want(&self) -> WantedLines {
         let mut buffer = self.shared.buffer();
@@ -131,7 +131,7 @@ impl Lines {
 /// A subscription to log lines.
 #[derive(Debug)]
 pub struct WantedLines {
-    shared: Arc<Shared>,
+    shared: Arc<LogBufferState>,
     number: u64,
 }
 
@@ -179,15 +179,15 @@ impl Drop for WantedLines {
     }
 }
 
-fn take(buffer: &mut Buffer, most: usize) -> Vec<OwnLine> {
+fn take(buffer: &mut LineBuffer, most: usize) -> Vec<OwnLine> {
     let count = buffer.lines.len().min(most);
     let taken: Vec<OwnLine> = buffer.lines.drain(..count).collect();
     buffer.bytes -= taken.iter().map(|line| line.text.len()).sum::<usize>();
     taken
 }
 
-impl Shared {
-    fn buffer(&self) -> MutexGuard<'_, Buffer> {
+impl LogBufferState {
+    fn buffer(&self) -> MutexGuard<'_, LineBuffer> {
         // A panic cannot leave the buffer inconsistent.
         self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -212,11 +212,11 @@ impl Shared {
 /// Writes lines to standard error and to the buffer.
 #[derive(Debug)]
 pub(super) struct LogWriter {
-    lines: Lines,
+    lines: InternalLogBuffer,
 }
 
 impl LogWriter {
-    pub(super) fn new(lines: Lines) -> Self {
+    pub(super) fn new(lines: InternalLogBuffer) -> Self {
         Self { lines }
     }
 }
@@ -224,7 +224,7 @@ impl LogWriter {
 /// Writes one line.
 #[derive(Debug)]
 pub(super) struct LineWriter<'a> {
-    keeps: Option<&'a Shared>,
+    keeps: Option<&'a LogBufferState>,
 }
 
 impl<'a> MakeWriter<'a> for LogWriter {
@@ -261,7 +261,7 @@ impl io::Write for LineWriter<'_> {
     }
 }
 
-struct DroppedCounter(Arc<Shared>);
+struct DroppedCounter(Arc<LogBufferState>);
 
 impl fmt::Debug for DroppedCounter {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -284,30 +284,30 @@ impl Collector for DroppedCounter {
 mod tests {
     use super::*;
 
-    fn texts(lines: &[OwnLine]) -> Vec<&str> {
+    fn messages(lines: &[OwnLine]) -> Vec<&str> {
         lines.iter().map(|line| &*line.text).collect()
     }
 
     #[tokio::test]
     async fn startup_lines_are_kept_for_the_first_subscriber() {
-        let lines = Lines::default();
+        let lines = InternalLogBuffer::default();
         lines.shared.keep(b"starting\n");
         let wanted = lines.want();
         lines.configured();
         lines.shared.keep(b"ready\n");
-        assert_eq!(texts(&wanted.take(1).await), ["starting"]);
-        assert_eq!(texts(&wanted.take(9).await), ["ready"]);
+        assert_eq!(messages(&wanted.take(1).await), ["starting"]);
+        assert_eq!(messages(&wanted.take(9).await), ["ready"]);
         // A new subscription takes over, and dropping the old one does not affect it.
         let next = lines.want();
         lines.shared.keep(b"reloaded\n");
         assert!(wanted.take(9).await.is_empty());
         drop(wanted);
-        assert_eq!(texts(&next.rest()), ["reloaded"]);
+        assert_eq!(messages(&next.rest()), ["reloaded"]);
         drop(next);
         lines.shared.keep(b"unwanted\n");
         assert!(lines.want().rest().is_empty());
 
-        let lines = Lines::default();
+        let lines = InternalLogBuffer::default();
         lines.shared.keep(b"starting\n");
         lines.configured();
         assert!(lines.want().rest().is_empty());
@@ -315,7 +315,7 @@ mod tests {
 
     #[test]
     fn overflow_drops_and_counts_the_oldest_lines() {
-        let lines = Lines::default();
+        let lines = InternalLogBuffer::default();
         let wanted = lines.want();
         for number in 0..LINES_MAX + 3 {
             lines.shared.keep(format!("{number}\n").as_bytes());
@@ -334,7 +334,7 @@ mod tests {
 
     #[tokio::test]
     async fn quiet_lines_are_not_buffered() {
-        let lines = Lines::default();
+        let lines = InternalLogBuffer::default();
         let writer = LogWriter::new(lines.clone());
         assert!(writer.make_writer().keeps.is_some());
         let kept = quietly(async { writer.make_writer().keeps.is_some() }).await;

@@ -31,8 +31,8 @@ use tracing_subscriber::{
 };
 
 use super::{
-    Spans,
-    lines::{Lines, LogWriter},
+    TracingHandle,
+    lines::{InternalLogBuffer, LogWriter},
 };
 
 /// Maximum length of a field value in bytes. Longer messages from backends and clients are
@@ -114,8 +114,8 @@ type Layers = Vec<Box<dyn Layer<Registry> + Send + Sync>>;
 pub struct Logs {
     filter: reload::Handle<EnvFilter, Registry>,
     is_json: Arc<AtomicBool>,
-    lines: Lines,
-    spans: Spans,
+    lines: InternalLogBuffer,
+    spans: TracingHandle,
 }
 
 impl Logs {
@@ -139,7 +139,7 @@ impl Logs {
         let settings = LogSettings::default();
         let (filter, handle) = reload::Layer::new(filter(settings.level));
         let is_json = Arc::new(AtomicBool::new(settings.format == Format::Json));
-        let lines = Lines::default();
+        let lines = InternalLogBuffer::default();
         let line = LineFormatter {
             is_json: is_json.clone(),
         };
@@ -148,7 +148,7 @@ impl Logs {
             .event_format(line)
             // Log lines do not include spans, so this layer does not enable any.
             .with_filter(filter.and(filter_fn(|metadata| metadata.is_event())));
-        let (spans, span_layer) = Spans::new();
+        let (spans, span_layer) = TracingHandle::new();
         let logs = Self {
             filter: handle,
             is_json,
@@ -167,12 +167,12 @@ impl Logs {
     }
 
     /// The buffer of log lines.
-    pub fn lines(&self) -> &Lines {
+    pub fn lines(&self) -> &InternalLogBuffer {
         &self.lines
     }
 
     /// The process's own spans.
-    pub fn spans(&self) -> &Spans {
+    pub fn spans(&self) -> &TracingHandle {
         &self.spans
     }
 }
@@ -207,7 +207,7 @@ where
     ) -> fmt::Result {
         let mut time = String::new();
         SystemTime.format_time(&mut Writer::new(&mut time))?;
-        let mut fields = Fields {
+        let mut fields = LogFields {
             map: Map::new(),
             whole: event.metadata().target() == SHOWN,
         };
@@ -253,13 +253,13 @@ fn logfmt(value: &Value) -> String {
     }
 }
 
-struct Fields {
+struct LogFields {
     map: Map<String, Value>,
     /// Whether to skip truncation and redaction.
     whole: bool,
 }
 
-impl Fields {
+impl LogFields {
     fn put(&mut self, field: &Field, value: Value) {
         let name = if field.name() == "message" {
             "msg"
@@ -283,7 +283,7 @@ impl Fields {
     }
 }
 
-impl Visit for Fields {
+impl Visit for LogFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         self.put_text(field, format!("{value:?}"));
     }

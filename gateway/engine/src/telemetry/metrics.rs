@@ -26,11 +26,11 @@ pub const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; cha
 /// Metrics of the process, or of one of its components. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Metrics {
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<RegistryState>>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct RegistryState {
     registry: Registry,
     /// Families by name, so that all instances of a component get the same one.
     families: HashMap<&'static str, Box<dyn Any + Send + Sync>>,
@@ -159,7 +159,7 @@ impl Metrics {
         Ok(with_old_names(&page))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Shared> {
+    fn lock(&self) -> MutexGuard<'_, RegistryState> {
         // A panic cannot leave the registry inconsistent.
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -81,18 +81,18 @@ impl Query {
 }
 
 /// The future of a scrape.
-pub type Shown = Pin<Box<dyn Future<Output = Result<MetricsEndpoint, String>> + Send>>;
+pub type MetricsFuture = Pin<Box<dyn Future<Output = Result<MetricsEndpoint, String>> + Send>>;
 
-type Show = Arc<dyn Fn(&Query) -> Shown + Send + Sync>;
+type Show = Arc<dyn Fn(&Query) -> MetricsFuture + Send + Sync>;
 
 /// The registered endpoints. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct MetricsEndpoints {
-    shared: Arc<Shared>,
+    shared: Arc<EndpointTable>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct EndpointTable {
     /// Handlers by path. The number distinguishes an instance from its replacement.
     shown: RwLock<HashMap<String, (u64, Show)>>,
     number: AtomicU64,
@@ -105,7 +105,11 @@ impl MetricsEndpoints {
     }
 
     /// Registers a component's handler until the returned guard is dropped.
-    pub fn open<F>(&self, id: &str, show: impl Fn(&Query) -> F + Send + Sync + 'static) -> Open
+    pub fn open<F>(
+        &self,
+        id: &str,
+        show: impl Fn(&Query) -> F + Send + Sync + 'static,
+    ) -> EndpointGuard
     where
         F: Future<Output = Result<MetricsEndpoint, String>> + Send + 'static,
     {
@@ -113,7 +117,7 @@ impl MetricsEndpoints {
         let number = self.shared.number.fetch_add(1, Ordering::Relaxed);
         let show: Show = Arc::new(move |query| Box::pin(show(query)));
         self.with(|shown| shown.insert(path.clone(), (number, show)));
-        Open {
+        EndpointGuard {
             metrics_endpoints: self.clone(),
             path,
             number,
@@ -122,7 +126,7 @@ impl MetricsEndpoints {
 
     /// Starts a scrape of `url`, or returns `None` if it has no handler. Dropping the future
     /// cancels the scrape.
-    pub fn look(&self, url: &Uri, headers: &HeaderMap) -> Option<Shown> {
+    pub fn look(&self, url: &Uri, headers: &HeaderMap) -> Option<MetricsFuture> {
         let shown = self.shared.shown.read();
         let shown = shown.unwrap_or_else(PoisonError::into_inner);
         let show = shown.get(url.path()).map(|(_, show)| show.clone());
@@ -144,13 +148,13 @@ impl fmt::Debug for MetricsEndpoints {
 
 /// Keeps an endpoint registered.
 #[derive(Debug)]
-pub struct Open {
+pub struct EndpointGuard {
     metrics_endpoints: MetricsEndpoints,
     path: String,
     number: u64,
 }
 
-impl Drop for Open {
+impl Drop for EndpointGuard {
     fn drop(&mut self) {
         self.metrics_endpoints.with(|shown| {
             if shown

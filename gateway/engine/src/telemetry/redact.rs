@@ -108,7 +108,7 @@ pub fn source(text: &str, secrets: &[&str]) -> String {
     let file = SourceFile::new("", text);
     let (lexed, _) = lex(&file);
     let mut hidden: Vec<(Range<usize>, String)> = Vec::new();
-    for (token, is_hidden) in texts(&file, &lexed.tokens, is_secret) {
+    for (token, is_hidden) in redact_strings(&file, &lexed.tokens, is_secret) {
         let (span, written) = (range(token), file.slice(token));
         if is_hidden {
             let lines = "\n".repeat(written.matches('\n').count());
@@ -142,7 +142,7 @@ fn moved(range: Range<usize>, by: usize) -> Range<usize> {
 
 /// Returns the string literals in a configuration, and whether each is part of a secret's value.
 /// Environment variable names and object keys are not.
-fn texts(
+fn redact_strings(
     file: &SourceFile,
     tokens: &[Token],
     is_secret: impl Fn(&str) -> bool,

@@ -55,13 +55,13 @@ type SpanFilter = Box<dyn Filter<Registry> + Send + Sync>;
 
 /// A handle to the process's spans. Cheap to clone.
 #[derive(Clone)]
-pub struct Spans {
-    shared: Arc<Shared>,
+pub struct TracingHandle {
+    shared: Arc<TracingState>,
     filter: reload::Handle<SpanFilter, Registry>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct TracingState {
     queue: ArcSwapOption<mpsc::Sender<SpanData>>,
     sampling: ArcSwapOption<Box<Sampling>>,
     lost: AtomicU64,
@@ -71,16 +71,16 @@ struct Shared {
 }
 
 /// A subscription to spans.
-pub struct Wanted {
+pub struct SpanSubscription {
     queue: mpsc::Receiver<SpanData>,
-    spans: Spans,
+    spans: TracingHandle,
     number: u64,
 }
 
-impl Spans {
+impl TracingHandle {
     /// Creates the handle and its tracing layer.
     pub(super) fn new() -> (Self, Box<dyn Layer<Registry> + Send + Sync>) {
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(TracingState::default());
         let provider = SdkTracerProvider::builder()
             .with_sampler(Sampler::ParentBased(Box::new(RootSampler(shared.clone()))))
             .with_span_processor(QueueProcessor(shared.clone()))
@@ -102,14 +102,14 @@ impl Spans {
     }
 
     /// Enables tracing with this sampler, replacing any previous subscription.
-    pub fn want(&self, sampling: Box<Sampling>) -> Wanted {
+    pub fn want(&self, sampling: Box<Sampling>) -> SpanSubscription {
         let (sender, queue) = mpsc::channel(QUEUE_SPANS_MAX);
         let mut subscription = self.subscription();
         *subscription += 1;
         self.shared.sampling.store(Some(Arc::new(sampling)));
         self.shared.queue.store(Some(Arc::new(sender)));
         self.switch(LevelFilter::DEBUG);
-        Wanted {
+        SpanSubscription {
             queue,
             spans: self.clone(),
             number: *subscription,
@@ -137,13 +137,13 @@ impl Spans {
     }
 }
 
-impl fmt::Debug for Spans {
+impl fmt::Debug for TracingHandle {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Spans")
     }
 }
 
-impl Wanted {
+impl SpanSubscription {
     /// Waits for spans and appends at most `most`. Never returns once the subscription is replaced.
     pub async fn take(&mut self, spans: &mut Vec<SpanData>, most: usize) {
         if self.queue.recv_many(spans, most).await == 0 {
@@ -171,13 +171,13 @@ impl Wanted {
     }
 }
 
-impl fmt::Debug for Wanted {
+impl fmt::Debug for SpanSubscription {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Wanted({})", self.number)
+        write!(formatter, "SpanSubscription({})", self.number)
     }
 }
 
-impl Drop for Wanted {
+impl Drop for SpanSubscription {
     fn drop(&mut self) {
         self.end();
     }
@@ -222,7 +222,7 @@ pub fn resource() -> Resource {
 
 /// Samples root spans.
 #[derive(Clone)]
-struct RootSampler(Arc<Shared>);
+struct RootSampler(Arc<TracingState>);
 
 impl fmt::Debug for RootSampler {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -255,7 +255,7 @@ impl ShouldSample for RootSampler {
 }
 
 /// Queues finished spans, and counts those that do not fit.
-struct QueueProcessor(Arc<Shared>);
+struct QueueProcessor(Arc<TracingState>);
 
 impl fmt::Debug for QueueProcessor {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -284,7 +284,7 @@ impl SpanProcessor for QueueProcessor {
     }
 }
 
-struct DroppedCounter(Arc<Shared>);
+struct DroppedCounter(Arc<TracingState>);
 
 impl fmt::Debug for DroppedCounter {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

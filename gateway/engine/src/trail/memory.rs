@@ -20,7 +20,7 @@ const STEPS_MAX: usize = 16;
 
 /// A component that saw spans of a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Observation {
+pub struct SpanObservation {
     /// The component ID.
     pub component: Arc<str>,
     /// When it last saw a span.
@@ -36,7 +36,7 @@ pub struct Observation {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Step {
+struct TraceStep {
     /// The component's index.
     component: u32,
     /// Seconds since the Unix epoch.
@@ -48,7 +48,7 @@ struct Step {
     first: u64,
 }
 
-type Traces = HashMap<TraceId, Vec<Step>>;
+type Traces = HashMap<TraceId, Vec<TraceStep>>;
 
 /// Two generations of traces. The older one is dropped as a whole, which avoids an LRU list.
 #[derive(Debug, Default)]
@@ -88,7 +88,7 @@ impl TraceIndex {
                 Some(place) => place,
                 None if steps.len() >= STEPS_MAX => continue,
                 None => {
-                    steps.push(Step {
+                    steps.push(TraceStep {
                         component,
                         at: 0,
                         taken: 0,
@@ -111,7 +111,7 @@ impl TraceIndex {
         }
     }
 
-    fn steps(&mut self, id: TraceId) -> &mut Vec<Step> {
+    fn steps(&mut self, id: TraceId) -> &mut Vec<TraceStep> {
         if !self.young.contains_key(&id) {
             let known = self.old.remove(&id).unwrap_or_default();
             if self.young.len() >= TRACES_MAX {
@@ -123,11 +123,11 @@ impl TraceIndex {
     }
 
     /// The components that saw a trace, in order of arrival.
-    pub(super) fn observations(&self, id: &TraceId) -> Vec<Observation> {
+    pub(super) fn observations(&self, id: &TraceId) -> Vec<SpanObservation> {
         let steps = self.young.get(id).or_else(|| self.old.get(id));
         let mut steps = steps.cloned().unwrap_or_default();
         steps.sort_by_key(|step| step.first);
-        let observation = |step: Step| Observation {
+        let observation = |step: TraceStep| SpanObservation {
             component: self.components[step.component as usize].clone(),
             at: UNIX_EPOCH + Duration::from_secs(step.at.into()),
             taken: step.taken,

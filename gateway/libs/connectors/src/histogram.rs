@@ -2,13 +2,13 @@
 
 mod exponential;
 
-use exponential::Exponential;
+use exponential::ExponentialBuckets;
 use protos::otlp::metrics::v1::{
     AggregationTemporality, ExponentialHistogram, ExponentialHistogramDataPoint,
     HistogramDataPoint, exponential_histogram_data_point, metric::Data,
 };
 
-use crate::series::{Interval, Series};
+use crate::series::{FlushInterval, SeriesState};
 
 /// The bucket layout of a histogram.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,20 +23,20 @@ pub enum Buckets {
 pub(crate) struct Histogram {
     count: u64,
     sum: f64,
-    counts: Counts,
+    counts: BucketCounts,
 }
 
 #[derive(Debug)]
-enum Counts {
+enum BucketCounts {
     Explicit(Vec<u64>),
-    Exponential(Exponential),
+    Exponential(ExponentialBuckets),
 }
 
 impl Histogram {
     pub(crate) fn new(buckets: &Buckets) -> Self {
         let counts = match buckets {
-            Buckets::Explicit(bounds) => Counts::Explicit(vec![0; bounds.len() + 1]),
-            Buckets::Exponential(max) => Counts::Exponential(Exponential::new(*max)),
+            Buckets::Explicit(bounds) => BucketCounts::Explicit(vec![0; bounds.len() + 1]),
+            Buckets::Exponential(max) => BucketCounts::Exponential(ExponentialBuckets::new(*max)),
         };
         Self {
             count: 0,
@@ -55,12 +55,12 @@ impl Histogram {
         self.count += times;
         self.sum += value * times as f64;
         match (&mut self.counts, buckets) {
-            (Counts::Explicit(counts), Buckets::Explicit(bounds)) => {
+            (BucketCounts::Explicit(counts), Buckets::Explicit(bounds)) => {
                 counts[bounds.partition_point(|bound| *bound < value)] += times;
             }
-            (Counts::Exponential(counts), _) => counts.observe(value, times),
+            (BucketCounts::Exponential(counts), _) => counts.observe(value, times),
             // Unreachable: the histogram was created with the same buckets.
-            (Counts::Explicit(_), Buckets::Exponential(_)) => {}
+            (BucketCounts::Explicit(_), Buckets::Exponential(_)) => {}
         }
     }
 }
@@ -69,8 +69,8 @@ impl Histogram {
 pub(crate) fn data<'a>(
     buckets: &Buckets,
     temporality: AggregationTemporality,
-    series: impl Iterator<Item = &'a mut Series<Histogram>>,
-    interval: Interval,
+    series: impl Iterator<Item = &'a mut SeriesState<Histogram>>,
+    interval: FlushInterval,
 ) -> Data {
     let aggregation_temporality = temporality.into();
     match buckets {
@@ -92,13 +92,13 @@ pub(crate) fn data<'a>(
 }
 
 fn explicit(
-    series: &mut Series<Histogram>,
+    series: &mut SeriesState<Histogram>,
     bounds: &[f64],
-    interval: Interval,
+    interval: FlushInterval,
 ) -> HistogramDataPoint {
     let bucket_counts = match &series.value.counts {
-        Counts::Explicit(counts) => counts.clone(),
-        Counts::Exponential(_) => Vec::new(),
+        BucketCounts::Explicit(counts) => counts.clone(),
+        BucketCounts::Exponential(_) => Vec::new(),
     };
     HistogramDataPoint {
         attributes: series.attributes.clone(),
@@ -114,8 +114,8 @@ fn explicit(
 }
 
 fn exponential(
-    series: &mut Series<Histogram>,
-    interval: Interval,
+    series: &mut SeriesState<Histogram>,
+    interval: FlushInterval,
 ) -> ExponentialHistogramDataPoint {
     let point = ExponentialHistogramDataPoint {
         attributes: series.attributes.clone(),
@@ -126,7 +126,7 @@ fn exponential(
         exemplars: series.exemplars(interval.now),
         ..ExponentialHistogramDataPoint::default()
     };
-    let Counts::Exponential(counts) = &series.value.counts else {
+    let BucketCounts::Exponential(counts) = &series.value.counts else {
         return point;
     };
     let (offset, bucket_counts) = counts.buckets();

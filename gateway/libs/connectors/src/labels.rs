@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::{
     dimension::{Dimension, matches},
-    series::Key,
+    series::SeriesKey,
 };
 
 /// A random seed, so that clients cannot construct hash collisions.
@@ -25,9 +25,9 @@ pub(crate) const INSTANCE: &str = "collector.instance.id";
 
 /// Labels with unique names. The first value for a name wins.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Labels<'a>(Vec<(&'a str, AttributeValue<'a>)>);
+pub(crate) struct UniqueLabels<'a>(Vec<(&'a str, AttributeValue<'a>)>);
 
-impl<'a> Labels<'a> {
+impl<'a> UniqueLabels<'a> {
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
@@ -109,9 +109,9 @@ impl<'a> Labels<'a> {
     }
 
     /// Hashes the label set, using `memory` as a scratch buffer.
-    pub(crate) fn key(&self, memory: &mut Vec<u8>) -> Key {
+    pub(crate) fn key(&self, memory: &mut Vec<u8>) -> SeriesKey {
         self.write_key(memory);
-        Key(xxh3_128_with_seed(memory, *SEED))
+        SeriesKey(xxh3_128_with_seed(memory, *SEED))
     }
 
     pub(crate) fn to_attributes(&self) -> Vec<KeyValue> {
@@ -167,7 +167,7 @@ mod tests {
                 key,
                 value: AttributeValue::Text(value),
             });
-        let mut labels = Labels::default();
+        let mut labels = UniqueLabels::default();
         labels.add_text("b", "0");
         labels.add_sorted(attributes.iter());
         let pairs = labels

@@ -20,8 +20,8 @@ use protos::{
 use crate::{
     Buckets,
     histogram::{self, Histogram},
-    labels::Labels,
-    series::{Interval, Series},
+    labels::UniqueLabels,
+    series::{FlushInterval, SeriesState},
 };
 
 /// The definition of a derived metric.
@@ -109,23 +109,23 @@ pub struct Settings {
 }
 
 /// The accumulated state of one series.
-struct Point {
-    series: Series<Histogram>,
+struct PointState {
+    series: SeriesState<Histogram>,
     number: Option<Number>,
     times: Option<[u64; 2]>,
 }
 
 /// Data points indexed by their attributes, in insertion order.
 #[derive(Default)]
-struct Points {
+struct PointTable {
     places: HashMap<Vec<u8>, usize>,
-    points: Vec<Point>,
+    points: Vec<PointState>,
 }
 
 /// The metrics of one resource.
-struct Group {
+struct ResourceGroup {
     attributes: Vec<KeyValue>,
-    metrics: Vec<Points>,
+    metrics: Vec<PointTable>,
 }
 
 /// Derives metrics from an encoded request that has passed [`protos::check()`]. Returns an encoded
@@ -151,7 +151,7 @@ pub fn derive(
     });
     let places: Vec<usize> = places.collect();
     let mut groups: HashMap<Vec<u8>, usize> = HashMap::new();
-    let mut made: Vec<Group> = Vec::new();
+    let mut made: Vec<ResourceGroup> = Vec::new();
     let mut key = Vec::new();
     let mut take = |place: usize, item: Item<'_>, numbers: &[Number]| {
         let definition = &settings.definitions[place];
@@ -161,12 +161,12 @@ pub fn derive(
         let resource = resource(settings, definition, item);
         resource.write_typed_key(&mut key);
         let group = *groups.entry_ref(key.as_slice()).or_insert_with(|| {
-            made.push(Group {
+            made.push(ResourceGroup {
                 attributes: resource.to_attributes(),
                 metrics: settings
                     .definitions
                     .iter()
-                    .map(|_| Points::default())
+                    .map(|_| PointTable::default())
                     .collect(),
             });
             made.len() - 1
@@ -174,8 +174,8 @@ pub fn derive(
         labels.write_typed_key(&mut key);
         let points = &mut made[group].metrics[places[place]];
         let at = *points.places.entry_ref(key.as_slice()).or_insert_with(|| {
-            points.points.push(Point {
-                series: Series::new(
+            points.points.push(PointState {
+                series: SeriesState::new(
                     labels.to_attributes(),
                     now,
                     Histogram::new(definition.buckets()),
@@ -231,8 +231,8 @@ fn labels<'a>(
     wanted: &'a [AttributeSelector],
     item: Item<'a>,
     looks_around: bool,
-) -> Option<Labels<'a>> {
-    let mut labels = Labels::default();
+) -> Option<UniqueLabels<'a>> {
+    let mut labels = UniqueLabels::default();
     for wanted in wanted {
         let around: &[AttributeLevel] = if looks_around {
             &[
@@ -258,8 +258,12 @@ fn labels<'a>(
     Some(labels)
 }
 
-fn resource<'a>(settings: &'a Settings, definition: &'a Definition, item: Item<'a>) -> Labels<'a> {
-    let mut labels = Labels::default();
+fn resource<'a>(
+    settings: &'a Settings,
+    definition: &'a Definition,
+    item: Item<'a>,
+) -> UniqueLabels<'a> {
+    let mut labels = UniqueLabels::default();
     if definition.resource.is_empty() {
         for Attribute { key, value } in item.attributes(AttributeLevel::Resource) {
             labels.add(key, value);
@@ -277,7 +281,7 @@ fn resource<'a>(settings: &'a Settings, definition: &'a Definition, item: Item<'
     labels
 }
 
-impl Point {
+impl PointState {
     fn observe(&mut self, definition: &Definition, item: Item<'_>, numbers: &[Number]) {
         let times = item.times();
         if times[1] > 0 {
@@ -322,13 +326,13 @@ impl Definition {
         }
     }
 
-    fn metric(&self, mut points: Vec<Point>, keeps_times: bool, now: u64) -> Metric {
+    fn metric(&self, mut points: Vec<PointState>, keeps_times: bool, now: u64) -> Metric {
         let temporality = AggregationTemporality::Delta;
         let data = match &self.kind {
             Kind::Histogram(buckets) => {
                 let series = points.iter_mut().map(|point| &mut point.series);
                 let series = series.filter(|series| series.value.count() > 0);
-                let interval = Interval {
+                let interval = FlushInterval {
                     now,
                     since: Some(now),
                 };

@@ -13,7 +13,7 @@ use protos::{
     },
 };
 
-use crate::labels::{Labels, attribute};
+use crate::labels::{UniqueLabels, attribute};
 
 /// Maximum number of series per connector and tenant, at about 1 KiB each. Beyond it, spans go to
 /// the overflow series, as with `aggregation_cardinality_limit`.
@@ -23,7 +23,7 @@ pub(crate) const SERIES_MAX: usize = 1_000_000;
 const OVERFLOW: &str = "otel.metric.overflow";
 
 /// The key of the overflow series.
-const OVERFLOW_KEY: Key = Key(0);
+const OVERFLOW_KEY: SeriesKey = SeriesKey(0);
 
 /// Metrics backends store timestamps in milliseconds.
 const MILLISECOND: u64 = 1_000_000;
@@ -31,24 +31,24 @@ const MILLISECOND: u64 = 1_000_000;
 /// A hash of a label set, wide enough to rule out collisions. Comparing the labels themselves would
 /// cost a cache miss per span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Key(pub(crate) u128);
+pub(crate) struct SeriesKey(pub(crate) u128);
 
 /// The time range that data points cover.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Interval {
+pub(crate) struct FlushInterval {
     /// The start time of all series, or `None` if each uses its own.
     pub(crate) since: Option<u64>,
     pub(crate) now: u64,
 }
 
-impl Interval {
+impl FlushInterval {
     pub(crate) fn start(self, of_series: u64) -> u64 {
         self.since.unwrap_or(of_series)
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Series<V> {
+pub(crate) struct SeriesState<V> {
     pub(crate) attributes: Vec<KeyValue>,
     /// When the series was created.
     pub(crate) start: u64,
@@ -60,7 +60,7 @@ pub(crate) struct Series<V> {
     pub(crate) value: V,
 }
 
-impl<V> Series<V> {
+impl<V> SeriesState<V> {
     pub(crate) fn new(attributes: Vec<KeyValue>, now: u64, value: V) -> Self {
         Self {
             attributes,
@@ -96,9 +96,9 @@ impl<V> Series<V> {
 
 /// The series of a metric.
 #[derive(Debug)]
-pub(crate) struct Table<V>(HashMap<Key, Series<V>>);
+pub(crate) struct SeriesTable<V>(HashMap<SeriesKey, SeriesState<V>>);
 
-impl<V> Default for Table<V> {
+impl<V> Default for SeriesTable<V> {
     fn default() -> Self {
         Self(HashMap::default())
     }
@@ -113,17 +113,17 @@ pub(crate) struct SeriesBudget {
     pub(crate) left: usize,
 }
 
-impl<V> Table<V> {
+impl<V> SeriesTable<V> {
     /// Returns the series with these labels, or the overflow series if a limit is reached. `key` is
     /// the hash of `labels`; callers compute it once for several tables.
     pub(crate) fn series(
         &mut self,
-        labels: &Labels<'_>,
-        key: Key,
+        labels: &UniqueLabels<'_>,
+        key: SeriesKey,
         room: &mut SeriesBudget,
         now: u64,
         value: impl FnOnce() -> V,
-    ) -> &mut Series<V> {
+    ) -> &mut SeriesState<V> {
         let has_overflown = || usize::from(self.0.contains_key(&OVERFLOW_KEY));
         let is_full = room.table > 0 && self.0.len() - has_overflown() >= room.table;
         let is_other = (is_full || room.left == 0) && !self.0.contains_key(&key);
@@ -135,13 +135,13 @@ impl<V> Table<V> {
             } else {
                 labels.to_attributes()
             };
-            Series::new(attributes, now, value())
+            SeriesState::new(attributes, now, value())
         });
         series.seen = now;
         series
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Series<V>> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut SeriesState<V>> {
         self.0.values_mut()
     }
 
@@ -155,9 +155,13 @@ impl<V> Table<V> {
     }
 }
 
-impl Table<u64> {
+impl SeriesTable<u64> {
     /// Builds the OTLP data of a counter.
-    pub(crate) fn sum(&mut self, temporality: AggregationTemporality, interval: Interval) -> Data {
+    pub(crate) fn sum(
+        &mut self,
+        temporality: AggregationTemporality,
+        interval: FlushInterval,
+    ) -> Data {
         let mut data_points = Vec::with_capacity(self.0.len());
         for series in self.0.values_mut() {
             let point = |time, count: u64| NumberDataPoint {

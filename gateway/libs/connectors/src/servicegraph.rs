@@ -19,10 +19,10 @@ use protos::{
 use crate::{
     Aggregate, Buckets,
     histogram::{self, Histogram},
-    labels::Labels,
-    series::{Interval, SERIES_MAX, SeriesBudget, Table, request},
+    labels::UniqueLabels,
+    series::{FlushInterval, SERIES_MAX, SeriesBudget, SeriesTable, request},
 };
-use edge::{DATABASE, Edge, Key, MESSAGING, Side, VIRTUAL, first, key};
+use edge::{DATABASE, EdgeSide, Key, MESSAGING, ServiceEdge, VIRTUAL, first, key};
 
 /// Spans are ignored unless their resource has this attribute.
 const SERVICE_NAME: &str = "service.name";
@@ -65,17 +65,17 @@ pub struct Settings {
 #[derive(Debug)]
 pub struct ServiceGraph {
     settings: Arc<Settings>,
-    edges: HashMap<Key, Edge>,
+    edges: HashMap<Key, ServiceEdge>,
     /// Pending edges in arrival order.
     order: BTreeMap<u64, Key>,
     /// The last sequence number given to a pending edge.
     number: u64,
-    requests: Table<u64>,
-    failed: Table<u64>,
-    dropped: Table<u64>,
-    unpaired: Table<u64>,
-    client: Table<Histogram>,
-    server: Table<Histogram>,
+    requests: SeriesTable<u64>,
+    failed: SeriesTable<u64>,
+    dropped: SeriesTable<u64>,
+    unpaired: SeriesTable<u64>,
+    client: SeriesTable<Histogram>,
+    server: SeriesTable<Histogram>,
     room: SeriesBudget,
 }
 
@@ -92,12 +92,12 @@ impl Aggregate for ServiceGraph {
             edges: HashMap::default(),
             order: BTreeMap::new(),
             number: 0,
-            requests: Table::default(),
-            failed: Table::default(),
-            dropped: Table::default(),
-            unpaired: Table::default(),
-            client: Table::default(),
-            server: Table::default(),
+            requests: SeriesTable::default(),
+            failed: SeriesTable::default(),
+            dropped: SeriesTable::default(),
+            unpaired: SeriesTable::default(),
+            client: SeriesTable::default(),
+            server: SeriesTable::default(),
             room,
         }
     }
@@ -119,7 +119,7 @@ impl Aggregate for ServiceGraph {
 
     fn flush(&mut self, now: u64) -> Vec<u8> {
         self.expire(now);
-        let interval = Interval { since: None, now };
+        let interval = FlushInterval { since: None, now };
         let temporality = AggregationTemporality::Cumulative;
         let metric = |name: &str, unit: &str, data: Data| Metric {
             name: format!("{SCOPE}_{name}"),
@@ -169,7 +169,7 @@ impl ServiceGraph {
         };
         let attributes: Vec<_> = span.attributes().collect();
         let settings = self.settings.clone();
-        let side = Side::new(
+        let side = EdgeSide::new(
             is_client,
             service,
             span,
@@ -189,7 +189,7 @@ impl ServiceGraph {
             let sources = [resource, &attributes];
             if let Some(name) = first(&settings.database_names, &sources) {
                 edge.connection = DATABASE;
-                edge.server = Some(Side::silent(name, side.seconds));
+                edge.server = Some(EdgeSide::silent(name, side.seconds));
             }
             edge.peer = first(&settings.peers, &sources[1..]);
             edge.client = Some(side);
@@ -207,7 +207,7 @@ impl ServiceGraph {
     }
 
     /// Stores an incomplete edge, or counts it as dropped if the store is full.
-    fn wait(&mut self, key: Key, mut edge: Edge, now: u64) {
+    fn wait(&mut self, key: Key, mut edge: ServiceEdge, now: u64) {
         if self.edges.len() >= self.settings.waiting_max {
             let instance = self.settings.instance.as_deref();
             let (labels, room) = (edge.labels(instance), &mut self.room);
@@ -226,7 +226,7 @@ impl ServiceGraph {
         self.edges.insert(key, edge);
     }
 
-    fn remove(&mut self, key: &Key) -> Option<Edge> {
+    fn remove(&mut self, key: &Key) -> Option<ServiceEdge> {
         let edge = self.edges.remove(key)?;
         self.order.remove(&edge.number);
         Some(edge)
@@ -250,7 +250,7 @@ impl ServiceGraph {
     }
 
     /// Counts an unpaired edge and, if configured, completes it with a virtual node.
-    fn complete_with_virtual_node(&mut self, mut edge: Edge, now: u64) {
+    fn complete_with_virtual_node(&mut self, mut edge: ServiceEdge, now: u64) {
         let instance = self.settings.instance.as_deref();
         let (labels, room) = (edge.labels(instance), &mut self.room);
         let unpaired = self
@@ -264,11 +264,11 @@ impl ServiceGraph {
         match (&edge.client, &edge.server) {
             (Some(_), None) => {
                 let peer = edge.peer.take().unwrap_or_else(|| UNKNOWN.to_owned());
-                edge.server = Some(Side::silent(peer, 0.0));
+                edge.server = Some(EdgeSide::silent(peer, 0.0));
                 self.count(&edge, "server", now);
             }
             (None, Some(server)) if !server.has_parent => {
-                edge.client = Some(Side::silent(USER.to_owned(), 0.0));
+                edge.client = Some(EdgeSide::silent(USER.to_owned(), 0.0));
                 self.count(&edge, "client", now);
             }
             // The client span exists, but was lost or sent elsewhere.
@@ -276,9 +276,9 @@ impl ServiceGraph {
         }
     }
 
-    fn count(&mut self, edge: &Edge, without_span: &'static str, now: u64) {
+    fn count(&mut self, edge: &ServiceEdge, without_span: &'static str, now: u64) {
         let (settings, room) = (&self.settings, &mut self.room);
-        let mut labels: Labels<'_> = edge.labels(settings.instance.as_deref());
+        let mut labels: UniqueLabels<'_> = edge.labels(settings.instance.as_deref());
         labels.add("failed", AttributeValue::Bool(edge.has_failed));
         for side in [&edge.client, &edge.server].into_iter().flatten() {
             for (name, value) in &side.labels {

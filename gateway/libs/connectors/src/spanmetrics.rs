@@ -17,10 +17,10 @@ use protos::{
 
 use crate::{
     Aggregate,
-    labels::Labels,
-    series::{Interval, SERIES_MAX, SeriesBudget},
+    labels::UniqueLabels,
+    series::{FlushInterval, SERIES_MAX, SeriesBudget},
 };
-use resource::{Resource, SpanObservation};
+use resource::{ResourceState, SpanObservation};
 use settings::SERVICE_NAME;
 pub use settings::{DEFAULT_DIMENSIONS, Settings, Unit};
 
@@ -31,7 +31,7 @@ const OTHERS: &[u8] = &[0];
 #[derive(Debug)]
 pub struct SpanMetrics {
     settings: Arc<Settings>,
-    resources: HashMap<Vec<u8>, Resource>,
+    resources: HashMap<Vec<u8>, ResourceState>,
     room: SeriesBudget,
     /// Time of the last flush.
     flushed: u64,
@@ -67,9 +67,9 @@ impl Aggregate for SpanMetrics {
             let series = self.resources.entry_ref(key.as_slice());
             let series = series.or_insert_with(|| {
                 if key == OTHERS {
-                    Resource::new(&[])
+                    ResourceState::new(&[])
                 } else {
-                    Resource::new(&attributes)
+                    ResourceState::new(&attributes)
                 }
             });
             series.seen = now;
@@ -94,7 +94,7 @@ impl Aggregate for SpanMetrics {
     fn flush(&mut self, now: u64) -> Vec<u8> {
         let is_delta = self.settings.temporality == AggregationTemporality::Delta;
         let since = is_delta.then_some(self.flushed);
-        let interval = Interval { since, now };
+        let interval = FlushInterval { since, now };
         self.flushed = now;
         let resources = self.resources.values_mut();
         let resource_metrics = resources.map(|it| it.metrics(&self.settings, interval));
@@ -106,7 +106,7 @@ impl Aggregate for SpanMetrics {
         } else {
             self.evict(now)
         }
-        let series: usize = self.resources.values().map(Resource::len).sum();
+        let series: usize = self.resources.values().map(ResourceState::len).sum();
         self.room.left = SERIES_MAX.saturating_sub(series);
         request.encode_to_vec()
     }
@@ -117,7 +117,7 @@ impl SpanMetrics {
     fn write_key(&self, attributes: &[Attribute<'_>], key: &mut Vec<u8>) {
         let keys = &self.settings.resource_keys;
         let counts = |it: &&Attribute<'_>| keys.is_empty() || keys.iter().any(|key| key == it.key);
-        let mut labels = Labels::default();
+        let mut labels = UniqueLabels::default();
         labels.add_sorted(attributes.iter().filter(counts));
         labels.write_key(key);
         if self.room.left == 0 && !self.resources.contains_key(key.as_slice()) {

@@ -10,7 +10,7 @@ use crate::{
     body::Body,
     otelcol, prometheus, promtail,
     report::Level,
-    scalar::Variables,
+    scalar::VariableSyntax,
     table::{Converter, Field, also, block, elsewhere, group, ignored, moved, text, unsupported},
     yaml::{Content, Node},
 };
@@ -96,7 +96,7 @@ const LOGS: &[Field] = &[
 
 /// Converts a configuration.
 pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
-    let mut converter = Converter::new(Variables::Braces, exists);
+    let mut converter = Converter::new(VariableSyntax::Braces, exists);
     converter.convert(FILE, root);
     let mut body = Body::default();
     for instance in instances(root, "metrics") {

@@ -11,13 +11,13 @@ use crate::{
 };
 
 /// A kind of service discovery and its component.
-struct Kind {
+struct DiscoveryKind {
     key: &'static str,
     component: &'static str,
     fields: &'static [Field],
 }
 
-const KINDS: &[Kind] = &[
+const KINDS: &[DiscoveryKind] = &[
     kind("consul_sd_configs", "discovery.consul", CONSUL),
     kind("dns_sd_configs", "discovery.dns", DNS),
     kind("docker_sd_configs", "discovery.docker", DOCKER),
@@ -37,8 +37,12 @@ const KINDS: &[Kind] = &[
     kind("puppetdb_sd_configs", "discovery.puppetdb", PUPPETDB),
 ];
 
-const fn kind(key: &'static str, component: &'static str, fields: &'static [Field]) -> Kind {
-    Kind {
+const fn kind(
+    key: &'static str,
+    component: &'static str,
+    fields: &'static [Field],
+) -> DiscoveryKind {
+    DiscoveryKind {
         key,
         component,
         fields,

@@ -5,7 +5,7 @@
 use crate::{
     body::{Block, Body, label, list, quote},
     table::sorted_object,
-    wiring::Wiring,
+    wiring::PipelineWiring,
 };
 
 /// Stands for a dot inside a quoted path segment, where it does not separate fields.
@@ -244,7 +244,7 @@ pub(crate) fn rules<'a>(
 /// Adds components that discover the log files of this node's pods, and returns their targets.
 /// `node` is an expression.
 pub(crate) fn pods(
-    wiring: &mut Wiring,
+    wiring: &mut PipelineWiring,
     key: &str,
     node: &str,
     selector: Body,

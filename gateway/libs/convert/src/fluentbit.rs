@@ -16,9 +16,9 @@ use crate::{
     body::{Body, label, list, quote},
     events,
     report::Level,
-    scalar::Variables,
+    scalar::VariableSyntax,
     table::{Converter, Field, also, elsewhere, group, ignored, moved, unsupported},
-    wiring::{Consumer, DataModel, Wiring},
+    wiring::{Consumer, DataModel, PipelineWiring},
     yaml::{self, Content, Node, SyntaxError},
 };
 
@@ -107,7 +107,7 @@ struct Pipeline<'a> {
     parsers: &'a [Node],
     /// The paths of the fields that filters and outputs use.
     read: BTreeSet<String>,
-    wiring: Wiring,
+    wiring: PipelineWiring,
 }
 
 /// Prefixes of the buffering and threading settings, which do not affect the data.
@@ -209,7 +209,7 @@ fn lowercase_keys(node: &mut Node, depth: usize) {
 
 /// Converts a configuration.
 pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
-    let mut converter = Converter::new(Variables::Braces, exists);
+    let mut converter = Converter::new(VariableSyntax::Braces, exists);
     converter.convert(FILE, root);
     let nothing = Node::default();
     let pipeline = root.get("pipeline").unwrap_or(&nothing);
@@ -228,7 +228,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
         outputs: parts(&outputs),
         parsers: &parsers,
         read: BTreeSet::new(),
-        wiring: Wiring::default(),
+        wiring: PipelineWiring::default(),
     };
     for output in &pipeline.outputs {
         outputs::reads(output.settings, &mut pipeline.read);

@@ -19,13 +19,13 @@ use crate::{
     Exists,
     body::{Block, Body, label, label_in, list, quote},
     report::Level,
-    scalar::Variables,
+    scalar::VariableSyntax,
     table::{Converter, Field, elsewhere, group, ignored, moved, unsupported},
     yaml::{Content, Node},
 };
 
 /// A Collector component type that has an equivalent.
-struct Component {
+struct CollectorComponent {
     /// The type name and its aliases.
     names: &'static [&'static str],
     component: &'static str,
@@ -37,10 +37,10 @@ struct Component {
 }
 
 /// Adds arguments to a component and returns its additional components.
-type Companions = fn(&mut Converter, &Source<'_>, &mut Body) -> Vec<Block>;
+type Companions = fn(&mut Converter, &ComponentSource<'_>, &mut Body) -> Vec<Block>;
 
 /// The source configuration of a component.
-struct Source<'a> {
+struct ComponentSource<'a> {
     root: &'a Node,
     settings: &'a Node,
     label: &'a str,
@@ -100,7 +100,7 @@ const NO_EQUIVALENT: &str = "the `logging` block has no equivalent setting";
 const OWN_LOGS: &str = "add a receiver to `write_to` in the `logging` block";
 
 /// The pipeline for one signal in a group.
-struct Pipeline {
+struct CollectorPipeline {
     group: String,
     /// The scope of its processors: the group, or the pipeline itself.
     place: String,
@@ -110,17 +110,17 @@ struct Pipeline {
     exporters: Vec<String>,
 }
 
-struct Pipelines<'a> {
+struct PipelineBuilder<'a> {
     exists: Exists,
     root: &'a Node,
     /// A prefix for all labels.
     prefix: &'a str,
-    all: Vec<Pipeline>,
+    all: Vec<CollectorPipeline>,
 }
 
 /// Converts a configuration.
 pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
-    let mut converter = Converter::new(Variables::Collector, exists);
+    let mut converter = Converter::new(VariableSyntax::Collector, exists);
     converter.convert(FILE, root);
     unknown_schemes(&mut converter, root);
     let mut body = Body::default();
@@ -133,7 +133,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
 pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &mut Body) {
     let service = root.get("service").cloned().unwrap_or_default();
     extensions::convert(converter, root, &service, body);
-    let pipelines = Pipelines {
+    let pipelines = PipelineBuilder {
         exists: converter.exists,
         root,
         prefix,
@@ -152,7 +152,7 @@ pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &m
 }
 
 /// Returns the pipelines sorted by group, then in [`SIGNALS`] order.
-fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<Pipeline> {
+fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<CollectorPipeline> {
     let mut pipelines = Vec::new();
     for entry in service
         .get("pipelines")
@@ -179,7 +179,7 @@ fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<Pipeline>
             );
             converter.report.add(Level::Critical, entry.line, message);
         }
-        pipelines.push(Pipeline {
+        pipelines.push(CollectorPipeline {
             group: group.to_owned(),
             place: group.to_owned(),
             signal: signal.to_owned(),
@@ -199,8 +199,8 @@ fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<Pipeline>
 
 /// Gives a pipeline its own processors if it shares one with a pipeline of the same group that
 /// feeds it through a connector. Sharing it would create a cycle.
-fn part(pipelines: &mut [Pipeline], connectors: &Node) {
-    let loops = |to: &Pipeline| {
+fn part(pipelines: &mut [CollectorPipeline], connectors: &Node) {
+    let loops = |to: &CollectorPipeline| {
         pipelines.iter().any(|from| {
             let connects =
                 |id: &String| connectors.entry(id).is_some() && to.receivers.contains(id);
@@ -243,7 +243,10 @@ fn label_of(group: &str, id: &str) -> String {
 }
 
 /// Looks up the mapping for an ID, even if this build lacks the component.
-fn known(components: &'static [Component], id: &str) -> Option<&'static Component> {
+fn known(
+    components: &'static [CollectorComponent],
+    id: &str,
+) -> Option<&'static CollectorComponent> {
     let kind = parts(id).0;
     components
         .iter()
@@ -325,7 +328,7 @@ fn alternative(id: &str) -> &'static str {
 
 // === impl Pipelines ===
 
-impl Pipelines<'_> {
+impl PipelineBuilder<'_> {
     fn group(
         &self,
         converter: &mut Converter,
@@ -390,8 +393,9 @@ impl Pipelines<'_> {
         for id in unique(here().flat_map(|pipeline| &pipeline.processors)) {
             let next = |signal: &str| {
                 let pipeline = here().find(|pipeline| pipeline.signal == signal);
-                let at =
-                    |pipeline: &Pipeline| pipeline.processors.iter().position(|other| other == id);
+                let at = |pipeline: &CollectorPipeline| {
+                    pipeline.processors.iter().position(|other| other == id)
+                };
                 let next = pipeline.and_then(|found| Some(self.next_inputs(found, at(found)? + 1)));
                 next.unwrap_or_default()
             };
@@ -403,7 +407,7 @@ impl Pipelines<'_> {
     fn component(
         &self,
         converter: &mut Converter,
-        (section, known): (&str, &'static [Component]),
+        (section, known): (&str, &'static [CollectorComponent]),
         group: &str,
         id: &str,
         next: &dyn Fn(&str) -> Vec<String>,
@@ -430,7 +434,7 @@ impl Pipelines<'_> {
         let mut made = converter.convert(component.fields, &entry.value);
         let label = self.label(group, id);
         if let Some(companions) = component.companions {
-            let source = Source {
+            let source = ComponentSource {
                 root: self.root,
                 settings: &entry.value,
                 label: &label,
@@ -462,7 +466,8 @@ impl Pipelines<'_> {
 
     /// Returns a connector's group, which is the first group that exports to it.
     fn connector_group(&self, id: &str) -> &str {
-        let sends = |pipeline: &&Pipeline| pipeline.exporters.iter().any(|other| other == id);
+        let sends =
+            |pipeline: &&CollectorPipeline| pipeline.exporters.iter().any(|other| other == id);
         let pipeline = self.all.iter().find(sends);
         pipeline
             .map(|found| found.group.as_str())
@@ -471,7 +476,7 @@ impl Pipelines<'_> {
 
     /// Returns the consumers of a receiver's or connector's signal, across all groups.
     fn after_source(&self, id: &str, signal: &str) -> Vec<String> {
-        let from = |pipeline: &&Pipeline| {
+        let from = |pipeline: &&CollectorPipeline| {
             pipeline.signal == signal && pipeline.receivers.iter().any(|other| other == id)
         };
         self.all
@@ -481,14 +486,18 @@ impl Pipelines<'_> {
             .collect()
     }
 
-    fn find(&self, components: &'static [Component], id: &str) -> Option<&'static Component> {
+    fn find(
+        &self,
+        components: &'static [CollectorComponent],
+        id: &str,
+    ) -> Option<&'static CollectorComponent> {
         known(components, id).filter(|component| (self.exists)(component.component))
     }
 
     /// Returns the input of the processor at index `at`, or of the exporters after the last
     /// processor. Unsupported processors are skipped.
-    fn next_inputs(&self, pipeline: &Pipeline, at: usize) -> Vec<String> {
-        let input = |component: &Component, group: &str, id: &str| {
+    fn next_inputs(&self, pipeline: &CollectorPipeline, at: usize) -> Vec<String> {
+        let input = |component: &CollectorComponent, group: &str, id: &str| {
             format!("{}.{}.input", component.component, self.label(group, id))
         };
         let mut rest = pipeline.processors.iter().skip(at);
@@ -529,7 +538,7 @@ fn logging(root: &Node, body: &mut Body) {
         return;
     };
     let mut logging = Body::default();
-    let variables = Variables::Collector;
+    let variables = VariableSyntax::Collector;
     let level = logs.text_of("level");
     let word = level.to_ascii_lowercase();
     if variables.are_in(level) {

@@ -12,10 +12,10 @@ use crate::{
     http_client::CLIENT,
     relabel,
     report::Level,
-    scalar::{self, Variables},
+    scalar::{self, VariableSyntax},
     table::{
-        Converter, Field, Kind, also, block, boolean, bytes, custom, duration, elsewhere, group,
-        ignored, map, moved, number, text, texts, texts_map, unsupported,
+        Converter, Field, FieldKind, also, block, boolean, bytes, custom, duration, elsewhere,
+        group, ignored, map, moved, number, text, texts, texts_map, unsupported,
     },
     yaml::{Entry, Node},
 };
@@ -196,14 +196,14 @@ pub(crate) const GLOBALS: &[Field] = &[also(GLOBAL), also(DEFAULTS)];
 
 /// The generated components, in pipeline order.
 #[derive(Default)]
-pub(crate) struct Parts {
+pub(crate) struct GeneratedComponents {
     discoveries: Vec<Block>,
     rules: Vec<Block>,
     scrapes: Vec<Block>,
     metric_rules: Vec<Block>,
 }
 
-impl Parts {
+impl GeneratedComponents {
     pub(crate) fn into_blocks(self) -> Vec<Block> {
         let parts = [
             self.discoveries,
@@ -223,7 +223,7 @@ impl Parts {
 
 /// Converts a configuration.
 pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
-    let mut converter = Converter::new(Variables::None, exists);
+    let mut converter = Converter::new(VariableSyntax::None, exists);
     converter.convert(FILE, root);
     let mut body = Body::default();
     add(&mut converter, root, "", &mut body);
@@ -232,7 +232,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
 
 /// Adds the components of a configuration, with a prefix on their labels.
 pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &mut Body) {
-    let mut parts = Parts::default();
+    let mut parts = GeneratedComponents::default();
     let mut labels = Vec::new();
     let write_label = label(prefix);
     let receiver = format!("prometheus.remote_write.{write_label}.receiver");
@@ -293,7 +293,7 @@ pub(crate) fn job(
     job: &Node,
     (label, receiver): (&str, &str),
     targets: Vec<String>,
-    parts: &mut Parts,
+    parts: &mut GeneratedComponents,
 ) {
     let mut receiver = receiver.to_owned();
     let rules = |key| job.get(key).filter(|rules| !rules.elements().is_empty());
@@ -324,7 +324,7 @@ pub(crate) fn targets(
     label: &str,
     mut targets: Vec<String>,
     presets: Body,
-    parts: &mut Parts,
+    parts: &mut GeneratedComponents,
 ) -> String {
     let (blocks, found) = discovery::components(converter, job, label, None, |_, _, _| {});
     targets.extend(found);
@@ -373,10 +373,13 @@ pub(crate) fn write(converter: &mut Converter, root: &Node, label: &str, body: &
     if let Some(labels) = labels.filter(|labels| !labels.entries().is_empty()) {
         // Prometheus expands environment variables only in external labels.
         let variables = converter.variables;
-        if variables == Variables::None {
-            converter.variables = Variables::Shell;
+        if variables == VariableSyntax::None {
+            converter.variables = VariableSyntax::Shell;
         }
-        write.set("external_labels", converter.collection(Kind::Map, labels));
+        write.set(
+            "external_labels",
+            converter.collection(FieldKind::Map, labels),
+        );
         converter.variables = variables;
     }
     for endpoint in endpoints {

@@ -11,10 +11,10 @@ use crate::{
     discovery::{self, static_targets},
     relabel,
     report::Level,
-    scalar::Variables,
+    scalar::VariableSyntax,
     table::{
-        Converter, Field, Kind, also, boolean, by_hand, duration, elsewhere, group, ignored, moved,
-        number, text, unsupported,
+        Converter, Field, FieldKind, also, boolean, by_hand, duration, elsewhere, group, ignored,
+        moved, number, text, unsupported,
     },
     yaml::Node,
 };
@@ -115,7 +115,7 @@ const JOB: &[Field] = &[
 
 /// Converts a configuration.
 pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
-    let mut converter = Converter::new(Variables::Braces, exists);
+    let mut converter = Converter::new(VariableSyntax::Braces, exists);
     converter.convert(FILE, root);
     server(&mut converter, root);
     let mut body = Body::default();
@@ -140,7 +140,7 @@ pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &m
             converter.report.add(Level::Critical, node.line, message);
         }
         labels.push(label.clone());
-        let mut job = Job {
+        let mut job = JobConversion {
             root,
             node,
             label,
@@ -168,7 +168,7 @@ fn server(converter: &mut Converter, root: &Node) {
 }
 
 /// The state of a job's conversion.
-struct Job<'a> {
+struct JobConversion<'a> {
     root: &'a Node,
     node: &'a Node,
     label: String,
@@ -185,7 +185,7 @@ struct Job<'a> {
 
 // === impl Job ===
 
-impl Job<'_> {
+impl JobConversion<'_> {
     fn convert(&mut self, converter: &mut Converter) {
         self.discover(converter);
         if !self.targets.is_empty() {
@@ -354,7 +354,7 @@ fn limits(converter: &mut Converter, root: &Node) -> Body {
     let size = limits
         .entry("max_line_size")
         .filter(|entry| !entry.value.is_null());
-    let size = size.and_then(|entry| converter.value(Kind::Bytes, entry));
+    let size = size.and_then(|entry| converter.value(FieldKind::Bytes, entry));
     if let Some(size) = size.filter(|size| size != "\"0B\"") {
         let mut body = Body::default();
         if is("max_line_size_truncate") {

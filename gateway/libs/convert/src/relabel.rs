@@ -2,7 +2,7 @@
 
 use crate::{
     body::Body,
-    scalar::Variables,
+    scalar::VariableSyntax,
     table::{Converter, Field, custom, number, text, texts, word},
     yaml::Node,
 };
@@ -26,7 +26,7 @@ fn replacement(converter: &mut Converter, rule: &Node, body: &mut Body) {
     let named_groups =
         rule.text_of("regex").contains("(?P<") || rule.text_of("regex").contains("(?<");
     let variables = if named_groups {
-        Variables::None
+        VariableSyntax::None
     } else {
         converter.variables
     };

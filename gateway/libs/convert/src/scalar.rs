@@ -4,7 +4,7 @@ use crate::body::quote;
 
 /// A source format's syntax for environment variables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Variables {
+pub(crate) enum VariableSyntax {
     /// No variable expansion.
     None,
     /// `${NAME}` and `${NAME:default}`, as in Promtail and Grafana Agent.
@@ -17,12 +17,12 @@ pub(crate) enum Variables {
     Vector,
 }
 
-enum Part {
+enum ScalarPart {
     Text(String),
     Variable { name: String, default: String },
 }
 
-impl Variables {
+impl VariableSyntax {
     /// Converts a string to an expression that reads its variables when the configuration loads.
     pub(crate) fn expression(self, text: &str) -> String {
         let parts = self.parts(text);
@@ -31,7 +31,7 @@ impl Variables {
         } else {
             parts
                 .iter()
-                .map(Part::expression)
+                .map(ScalarPart::expression)
                 .collect::<Vec<_>>()
                 .join(" + ")
         }
@@ -47,10 +47,10 @@ impl Variables {
         let parts = self.parts(text);
         parts
             .iter()
-            .any(|part| matches!(part, Part::Variable { .. }))
+            .any(|part| matches!(part, ScalarPart::Variable { .. }))
     }
 
-    fn parts(self, text: &str) -> Vec<Part> {
+    fn parts(self, text: &str) -> Vec<ScalarPart> {
         let mut parts = Vec::new();
         let mut plain = String::new();
         let mut rest = text;
@@ -63,7 +63,7 @@ impl Variables {
                 rest = after;
             } else if let Some((variable, after)) = self.variable(rest) {
                 if !plain.is_empty() {
-                    parts.push(Part::Text(std::mem::take(&mut plain)));
+                    parts.push(ScalarPart::Text(std::mem::take(&mut plain)));
                 }
                 parts.push(variable);
                 rest = after;
@@ -74,20 +74,20 @@ impl Variables {
         }
         plain.push_str(rest);
         if !plain.is_empty() {
-            parts.push(Part::Text(plain));
+            parts.push(ScalarPart::Text(plain));
         }
         parts
     }
 
     /// Parses the variable at the start of a string and returns the remaining input.
-    fn variable(self, text: &str) -> Option<(Part, &str)> {
+    fn variable(self, text: &str) -> Option<(ScalarPart, &str)> {
         let Some(inner) = text.strip_prefix("${") else {
             let inner = text
                 .strip_prefix('$')
                 .filter(|_| matches!(self, Self::Shell | Self::Vector))?;
             let (name, after) = name(inner)?;
             let default = String::new();
-            return Some((Part::Variable { name, default }, after));
+            return Some((ScalarPart::Variable { name, default }, after));
         };
         let inner = match self {
             Self::Collector => inner.strip_prefix("env:").unwrap_or(inner),
@@ -112,7 +112,7 @@ impl Variables {
             _ => return None,
         };
         let default = default.to_owned();
-        Some((Part::Variable { name, default }, after))
+        Some((ScalarPart::Variable { name, default }, after))
     }
 }
 
@@ -139,7 +139,7 @@ fn name(text: &str) -> Option<(String, &str)> {
     fits.then(|| (name.to_owned(), after))
 }
 
-impl Part {
+impl ScalarPart {
     fn expression(&self) -> String {
         match self {
             Self::Text(text) => quote(text),
@@ -217,38 +217,42 @@ mod tests {
     #[test]
     fn variables_become_sys_env_calls() {
         for (variables, text, expected) in [
-            (Variables::None, "${A}", r#""${A}""#),
-            (Variables::Braces, "", r#""""#),
-            (Variables::Braces, "${A}", r#"sys.env("A")"#),
+            (VariableSyntax::None, "${A}", r#""${A}""#),
+            (VariableSyntax::Braces, "", r#""""#),
+            (VariableSyntax::Braces, "${A}", r#"sys.env("A")"#),
             (
-                Variables::Braces,
+                VariableSyntax::Braces,
                 "http://${A:x:3100}/push",
                 r#""http://" + coalesce(sys.env("A"), "x:3100") + "/push""#,
             ),
             (
-                Variables::Braces,
+                VariableSyntax::Braces,
                 "${A:='b'}",
                 r#"coalesce(sys.env("A"), "b")"#,
             ),
-            (Variables::Braces, "${1} $x $$ ${", r#""${1} $x $$ ${""#),
             (
-                Variables::Collector,
+                VariableSyntax::Braces,
+                "${1} $x $$ ${",
+                r#""${1} $x $$ ${""#,
+            ),
+            (
+                VariableSyntax::Collector,
                 "a${env:A:-b}",
                 r#""a" + coalesce(sys.env("A"), "b")"#,
             ),
             (
-                Variables::Collector,
+                VariableSyntax::Collector,
                 "${A:-{b}}}",
                 r#"coalesce(sys.env("A"), "{b}") + "}""#,
             ),
-            (Variables::Collector, "$$${A}", r#""$" + sys.env("A")"#),
-            (Variables::Collector, "${file:/x}", r#""${file:/x}""#),
+            (VariableSyntax::Collector, "$$${A}", r#""$" + sys.env("A")"#),
+            (VariableSyntax::Collector, "${file:/x}", r#""${file:/x}""#),
             (
-                Variables::Vector,
+                VariableSyntax::Vector,
                 "$A${B:-c}${D:?none}",
                 r#"sys.env("A") + coalesce(sys.env("B"), "c") + sys.env("D")"#,
             ),
-            (Variables::Shell, "$A-$$", r#"sys.env("A") + "-$""#),
+            (VariableSyntax::Shell, "$A-$$", r#"sys.env("A") + "-$""#),
         ] {
             assert_eq!(variables.expression(text), expected);
         }

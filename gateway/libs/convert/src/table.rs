@@ -9,7 +9,7 @@ use crate::{
     Exists,
     body::{self, Body, quote},
     report::{Level, Report},
-    scalar::{self, Variables},
+    scalar::{self, VariableSyntax},
     yaml::{Content, Entry, Node},
 };
 
@@ -19,7 +19,7 @@ pub(crate) struct Field {
     key: &'static str,
     /// The name of the argument or block, which defaults to the key.
     name: &'static str,
-    kind: Kind,
+    kind: FieldKind,
     /// The result's default, in source syntax. A value equal to it is omitted; with `None`, the
     /// value is always written.
     default: Option<&'static str>,
@@ -28,7 +28,7 @@ pub(crate) struct Field {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Kind {
+pub(crate) enum FieldKind {
     Text,
     /// A case-insensitive string, which is lowercased.
     Word,
@@ -77,7 +77,7 @@ pub(crate) enum Kind {
     Moved(&'static str),
 }
 
-const fn field(key: &'static str, kind: Kind) -> Field {
+const fn field(key: &'static str, kind: FieldKind) -> Field {
     Field {
         key,
         name: key,
@@ -90,7 +90,7 @@ const fn field(key: &'static str, kind: Kind) -> Field {
 macro_rules! fields {
     ($($name:ident $kind:ident)*) => {
         $(pub(crate) const fn $name(key: &'static str) -> Field {
-            field(key, Kind::$kind)
+            field(key, FieldKind::$kind)
         })*
     };
 }
@@ -114,38 +114,38 @@ fields! {
 }
 
 pub(crate) const fn block(key: &'static str, fields: &'static [Field]) -> Field {
-    field(key, Kind::Block(fields))
+    field(key, FieldKind::Block(fields))
 }
 
 pub(crate) const fn section(key: &'static str, fields: &'static [Field]) -> Field {
-    field(key, Kind::Section(fields))
+    field(key, FieldKind::Section(fields))
 }
 
 pub(crate) const fn within(block: &'static str, fields: &'static [Field]) -> Field {
-    field("", Kind::Within(fields)).named(block)
+    field("", FieldKind::Within(fields)).named(block)
 }
 
 pub(crate) const fn blocks(key: &'static str, fields: &'static [Field]) -> Field {
-    field(key, Kind::Blocks(fields))
+    field(key, FieldKind::Blocks(fields))
 }
 
 pub(crate) const fn group(key: &'static str, fields: &'static [Field]) -> Field {
-    field(key, Kind::Group(fields))
+    field(key, FieldKind::Group(fields))
 }
 
 pub(crate) const fn also(fields: &'static [Field]) -> Field {
-    field("", Kind::Also(fields))
+    field("", FieldKind::Also(fields))
 }
 
 pub(crate) const fn custom(
     key: &'static str,
     convert: fn(&mut Converter, &Node, &mut Body),
 ) -> Field {
-    field(key, Kind::Custom(convert))
+    field(key, FieldKind::Custom(convert))
 }
 
 pub(crate) const fn unsupported(key: &'static str, alternative: &'static str) -> Field {
-    field(key, Kind::Unsupported(alternative))
+    field(key, FieldKind::Unsupported(alternative))
 }
 
 pub(crate) const fn by_hand(
@@ -153,15 +153,15 @@ pub(crate) const fn by_hand(
     component: &'static str,
     alternative: &'static str,
 ) -> Field {
-    field(key, Kind::ByHand(component, alternative))
+    field(key, FieldKind::ByHand(component, alternative))
 }
 
 pub(crate) const fn moved(key: &'static str, to: &'static str) -> Field {
-    field(key, Kind::Moved(to))
+    field(key, FieldKind::Moved(to))
 }
 
 pub(crate) const fn ignored(key: &'static str, why: &'static str) -> Field {
-    field(key, Kind::Ignored(why))
+    field(key, FieldKind::Ignored(why))
 }
 
 // === impl Field ===
@@ -198,7 +198,7 @@ impl Field {
 /// The state of a conversion.
 pub(crate) struct Converter {
     pub(crate) report: Report,
-    pub(crate) variables: Variables,
+    pub(crate) variables: VariableSyntax,
     /// Expressions for the objects that the source refers to by name.
     pub(crate) references: HashMap<String, String>,
     /// Reports which components are available.
@@ -208,7 +208,7 @@ pub(crate) struct Converter {
 // === impl Converter ===
 
 impl Converter {
-    pub(crate) fn new(variables: Variables, exists: Exists) -> Self {
+    pub(crate) fn new(variables: VariableSyntax, exists: Exists) -> Self {
         Self {
             report: Report::default(),
             variables,
@@ -274,11 +274,11 @@ impl Converter {
     fn fields(&mut self, fields: &[Field], map: &Node, body: &mut Body) {
         for field in fields {
             match field.kind {
-                Kind::Also(more) => {
+                FieldKind::Also(more) => {
                     self.fields(more, map, body);
                     continue;
                 }
-                Kind::Within(inner) => {
+                FieldKind::Within(inner) => {
                     let inner = self.part(inner, map);
                     body.block(field.name, inner);
                     continue;
@@ -286,7 +286,7 @@ impl Converter {
                 _ => {}
             }
             let counts = |entry: &&Entry| match field.kind {
-                Kind::Section(_) => true,
+                FieldKind::Section(_) => true,
                 _ => !entry.value.is_null(),
             };
             let entry = map.entry(field.key).filter(counts);
@@ -294,11 +294,11 @@ impl Converter {
                 Some(entry) => self.entry(field, entry, map, body),
                 None if field.absent.is_empty() => {}
                 None => {
-                    if let Kind::Custom(convert) = field.kind {
+                    if let FieldKind::Custom(convert) = field.kind {
                         convert(self, map, body);
                         continue;
                     }
-                    let value = self.scalar(field.kind, field.absent, Variables::None);
+                    let value = self.scalar(field.kind, field.absent, VariableSyntax::None);
                     body.set(field.name, value.unwrap_or_default());
                 }
             }
@@ -321,48 +321,51 @@ impl Converter {
     fn entry(&mut self, field: &Field, entry: &Entry, map: &Node, body: &mut Body) {
         let value = &entry.value;
         match field.kind {
-            Kind::Block(fields) | Kind::Section(fields) => {
+            FieldKind::Block(fields) | FieldKind::Section(fields) => {
                 let inner = self.convert(fields, value);
                 body.block(field.name, inner);
             }
-            Kind::Blocks(fields) => {
+            FieldKind::Blocks(fields) => {
                 for element in value.elements() {
                     let inner = self.convert(fields, element);
                     body.block(field.name, inner);
                 }
             }
-            Kind::Group(fields) => {
+            FieldKind::Group(fields) => {
                 let inner = self.convert(fields, value);
                 body.append(inner);
             }
-            Kind::Custom(convert) => convert(self, map, body),
-            Kind::Same => {
+            FieldKind::Custom(convert) => convert(self, map, body),
+            FieldKind::Same => {
                 let inner = self.same(value);
                 body.block(field.name, inner);
             }
-            Kind::Elsewhere | Kind::Also(_) | Kind::Within(_) => {}
-            Kind::Unsupported(_) | Kind::ByHand(..) | Kind::Ignored(_) | Kind::Moved(_)
+            FieldKind::Elsewhere | FieldKind::Also(_) | FieldKind::Within(_) => {}
+            FieldKind::Unsupported(_)
+            | FieldKind::ByHand(..)
+            | FieldKind::Ignored(_)
+            | FieldKind::Moved(_)
                 if value.is_off() => {}
-            Kind::ByHand(component, alternative) => {
+            FieldKind::ByHand(component, alternative) => {
                 if self.has(component, entry, alternative) {
                     let key = &entry.key;
                     let message = format!("`{key}` is not converted: add a `{component}` manually");
                     self.report.error(entry.line, message);
                 }
             }
-            Kind::Unsupported(alternative) => {
+            FieldKind::Unsupported(alternative) => {
                 let message = format!("`{}` is not converted: {alternative}", entry.key);
                 self.report.error(entry.line, message);
             }
-            Kind::Ignored(why) => {
+            FieldKind::Ignored(why) => {
                 let message = format!("`{}` is ignored: {why}", entry.key);
                 self.report.add(Level::Info, entry.line, message);
             }
-            Kind::Moved(to) => {
+            FieldKind::Moved(to) => {
                 let message = format!("`{}` is ignored: {to}", entry.key);
                 self.report.warn(entry.line, message);
             }
-            Kind::Commas => {
+            FieldKind::Commas => {
                 let text = value.text().unwrap_or_default();
                 if self.variables.are_in(text) {
                     let text = self.variables.expression(text);
@@ -372,10 +375,10 @@ impl Converter {
                     body.set(field.name, body::list(&texts));
                 }
             }
-            Kind::Ottl if value.elements().is_empty() => {}
-            Kind::Ottl => body.set(field.name, self.ottl(value.elements())),
-            Kind::Any => body.set(field.name, self.any(value)),
-            Kind::Texts | Kind::Map | Kind::TextsMap => {
+            FieldKind::Ottl if value.elements().is_empty() => {}
+            FieldKind::Ottl => body.set(field.name, self.ottl(value.elements())),
+            FieldKind::Any => body.set(field.name, self.any(value)),
+            FieldKind::Texts | FieldKind::Map | FieldKind::TextsMap => {
                 let expression = self.collection(field.kind, value);
                 if !matches!(expression.as_str(), "[]" | "{}") {
                     body.set(field.name, expression);
@@ -405,19 +408,19 @@ impl Converter {
     /// Returns the expression for a field's default, which is omitted from the result.
     fn default(&self, field: &Field) -> Option<String> {
         let nothing = match field.kind {
-            Kind::Bool => "false",
-            Kind::Text | Kind::Word => "",
+            FieldKind::Bool => "false",
+            FieldKind::Text | FieldKind::Word => "",
             _ => "0",
         };
         let default = match field.default? {
             "" => nothing,
             default => default,
         };
-        self.scalar(field.kind, default, Variables::None)
+        self.scalar(field.kind, default, VariableSyntax::None)
     }
 
     /// Converts a scalar to an expression, or reports a type error.
-    pub(crate) fn value(&mut self, kind: Kind, entry: &Entry) -> Option<String> {
+    pub(crate) fn value(&mut self, kind: FieldKind, entry: &Entry) -> Option<String> {
         let expression = entry
             .value
             .text()
@@ -429,26 +432,26 @@ impl Converter {
         expression
     }
 
-    fn scalar(&self, kind: Kind, text: &str, variables: Variables) -> Option<String> {
-        if matches!(kind, Kind::Text) || variables.are_in(text) {
+    fn scalar(&self, kind: FieldKind, text: &str, variables: VariableSyntax) -> Option<String> {
+        if matches!(kind, FieldKind::Text) || variables.are_in(text) {
             return Some(variables.expression(text));
         }
         let text = text.trim();
         match kind {
-            Kind::Word => Some(quote(&text.to_lowercase())),
-            Kind::Number => scalar::number(text),
-            Kind::Bool => scalar::boolean(text).map(|is| is.to_string()),
-            Kind::Duration => scalar::duration(text).map(|text| quote(&text)),
-            Kind::Bytes => size(text),
-            Kind::Mebibytes => size(&format!("{text}MiB")),
+            FieldKind::Word => Some(quote(&text.to_lowercase())),
+            FieldKind::Number => scalar::number(text),
+            FieldKind::Bool => scalar::boolean(text).map(|is| is.to_string()),
+            FieldKind::Duration => scalar::duration(text).map(|text| quote(&text)),
+            FieldKind::Bytes => size(text),
+            FieldKind::Mebibytes => size(&format!("{text}MiB")),
             _ => None,
         }
     }
 
     /// Converts a list or map of strings.
-    pub(crate) fn collection(&mut self, kind: Kind, value: &Node) -> String {
+    pub(crate) fn collection(&mut self, kind: FieldKind, value: &Node) -> String {
         match (kind, &value.content) {
-            (Kind::Texts, _) => {
+            (FieldKind::Texts, _) => {
                 let texts: Vec<_> = value
                     .elements()
                     .iter()
@@ -456,11 +459,11 @@ impl Converter {
                     .collect();
                 body::list(&texts)
             }
-            (Kind::TextsMap, Content::Map(entries)) => {
+            (FieldKind::TextsMap, Content::Map(entries)) => {
                 let lists = entries.iter().map(|entry| {
                     (
                         entry.key.clone(),
-                        self.collection(Kind::Texts, &entry.value),
+                        self.collection(FieldKind::Texts, &entry.value),
                     )
                 });
                 sorted_object(lists.collect())
@@ -540,7 +543,7 @@ pub(crate) fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str
 fn keys(fields: &[Field], known: &mut Vec<&'static str>) {
     for field in fields {
         match field.kind {
-            Kind::Also(more) | Kind::Within(more) => keys(more, known),
+            FieldKind::Also(more) | FieldKind::Within(more) => keys(more, known),
             _ => known.push(field.key),
         }
     }
@@ -559,7 +562,7 @@ pub(crate) fn sorted_object(mut fields: Vec<(String, String)>) -> String {
 
 // === impl Kind ===
 
-impl Kind {
+impl FieldKind {
     fn describe(self) -> &'static str {
         match self {
             Self::Number => "a number",

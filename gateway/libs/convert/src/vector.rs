@@ -18,9 +18,9 @@ use crate::{
     body::{Block, Body, label},
     events,
     report::Level,
-    scalar::Variables,
+    scalar::VariableSyntax,
     table::{Converter, Field, elsewhere, ignored, unsupported},
-    wiring::{Consumer, DataModel, Wiring},
+    wiring::{Consumer, DataModel, PipelineWiring},
     yaml::{Entry, Node},
 };
 
@@ -53,31 +53,31 @@ const QUEUED_IN_WAL: &str = "accepted data is queued in the WAL until it is deli
 
 /// One output of a source or transform.
 #[derive(Clone, Copy)]
-struct Origin<'a> {
+struct ComponentOutput<'a> {
     entry: &'a Entry,
     output: &'a str,
 }
 
-struct Vector<'a> {
+struct VectorTopology<'a> {
     sources: &'a [Entry],
     transforms: &'a [Entry],
     sinks: &'a [Entry],
     /// The paths of the fields that are used anywhere.
     read: BTreeSet<String>,
-    wiring: Wiring,
+    wiring: PipelineWiring,
 }
 
 /// Converts a configuration.
 pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
-    let mut converter = Converter::new(Variables::Vector, exists);
+    let mut converter = Converter::new(VariableSyntax::Vector, exists);
     converter.convert(FILE, root);
     let part = |key| root.get(key).map(Node::entries).unwrap_or_default();
-    let mut vector = Vector {
+    let mut vector = VectorTopology {
         sources: part("sources"),
         transforms: part("transforms"),
         sinks: part("sinks"),
         read: BTreeSet::new(),
-        wiring: Wiring::default(),
+        wiring: PipelineWiring::default(),
     };
     vector.check(&mut converter);
     vector.collect_used_fields();
@@ -132,7 +132,7 @@ fn fields(text: &str) -> impl Iterator<Item = String> {
 
 // === impl Vector ===
 
-impl<'a> Vector<'a> {
+impl<'a> VectorTopology<'a> {
     /// Reports inputs that do not exist.
     fn check(&self, converter: &mut Converter) {
         for entry in self.transforms.iter().chain(self.sinks) {
@@ -199,7 +199,7 @@ impl<'a> Vector<'a> {
     }
 
     /// Resolves an input, which is a name, a name with an output, or a wildcard.
-    fn origins(&self, input: &'a str) -> Vec<Origin<'a>> {
+    fn origins(&self, input: &'a str) -> Vec<ComponentOutput<'a>> {
         let all = || self.sources.iter().chain(self.transforms);
         if let Some((prefix, suffix)) = input.split_once('*') {
             let fits = |entry: &&Entry| {
@@ -207,7 +207,7 @@ impl<'a> Vector<'a> {
                     && entry.key.starts_with(prefix)
                     && entry.key.ends_with(suffix)
             };
-            let whole = |entry| Origin { entry, output: "" };
+            let whole = |entry| ComponentOutput { entry, output: "" };
             return all().filter(fits).map(whole).collect();
         }
         let (name, output) = if all().any(|entry| entry.key == input) {
@@ -217,7 +217,7 @@ impl<'a> Vector<'a> {
         };
         let found = all().find(|entry| entry.key == name);
         found
-            .map(|entry| Origin { entry, output })
+            .map(|entry| ComponentOutput { entry, output })
             .into_iter()
             .collect()
     }

@@ -33,7 +33,7 @@ pub(crate) struct Consumer {
 
 /// The generated components, in pipeline order.
 #[derive(Default)]
-pub(crate) struct Wiring {
+pub(crate) struct PipelineWiring {
     pub(crate) sources: Vec<Block>,
     pub(crate) transforms: Vec<Block>,
     between: Vec<Block>,
@@ -74,7 +74,7 @@ impl Consumer {
 
 // === impl Pipes ===
 
-impl Wiring {
+impl PipelineWiring {
     /// Returns the receiver expressions for these consumers, adding bridge components where needed.
     pub(crate) fn reach(&mut self, form: DataModel, consumers: &[Consumer]) -> Vec<String> {
         let mut receivers: Vec<String> = Vec::new();

@@ -26,7 +26,7 @@ pub enum Strategy {
 
 /// A group member and its subscription.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Member {
+pub(crate) struct GroupMember {
     pub(crate) id: String,
     pub(crate) topics: BTreeSet<Arc<str>>,
     /// Its previous assignment, made in `generation`.
@@ -64,14 +64,14 @@ impl Strategy {
     /// Assigns the partitions of `topics` to the members that subscribe to them.
     pub(crate) fn share(
         self,
-        members: &[Member],
+        members: &[GroupMember],
         topics: &BTreeMap<Arc<str>, Vec<i32>>,
     ) -> Assignments {
         let mut assignments: Assignments = members
             .iter()
             .map(|member| (member.id.clone(), Vec::new()))
             .collect();
-        let mut members: Vec<&Member> = members.iter().collect();
+        let mut members: Vec<&GroupMember> = members.iter().collect();
         members.sort_by(|one, other| one.id.cmp(&other.id));
         match self {
             Self::Range => range(&members, topics, &mut assignments),
@@ -101,7 +101,7 @@ fn partitions(topics: &BTreeMap<Arc<str>, Vec<i32>>) -> impl Iterator<Item = Par
 }
 
 fn range(
-    members: &[&Member],
+    members: &[&GroupMember],
     topics: &BTreeMap<Arc<str>, Vec<i32>>,
     assignments: &mut Assignments,
 ) {
@@ -129,7 +129,7 @@ fn range(
 }
 
 fn round_robin(
-    members: &[&Member],
+    members: &[&GroupMember],
     topics: &BTreeMap<Arc<str>, Vec<i32>>,
     assignments: &mut Assignments,
 ) {
@@ -149,12 +149,12 @@ fn round_robin(
 }
 
 fn sticky(
-    members: &[&Member],
+    members: &[&GroupMember],
     topics: &BTreeMap<Arc<str>, Vec<i32>>,
     assignments: &mut Assignments,
 ) {
     // If two members claim a partition, the later generation wins.
-    let mut owners: HashMap<&Partition, &Member> = HashMap::new();
+    let mut owners: HashMap<&Partition, &GroupMember> = HashMap::new();
     for member in members {
         for partition in &member.had {
             let owner = owners.entry(partition).or_insert(member);
@@ -261,12 +261,12 @@ pub(crate) fn decode_sticky_data(mut said: &[u8]) -> Option<(Vec<Partition>, i32
 mod tests {
     use super::*;
 
-    fn member(id: &str, topics: &[&str]) -> Member {
-        Member {
+    fn member(id: &str, topics: &[&str]) -> GroupMember {
+        GroupMember {
             id: id.to_owned(),
             topics: topics.iter().copied().map(Arc::from).collect(),
             generation: 1,
-            ..Member::default()
+            ..GroupMember::default()
         }
     }
 

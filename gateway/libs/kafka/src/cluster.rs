@@ -60,12 +60,12 @@ pub struct Metadata {
     /// Broker addresses by ID.
     pub brokers: BTreeMap<i32, String>,
     /// The requested topics that exist.
-    pub topics: BTreeMap<Arc<str>, Vec<Replicas>>,
+    pub topics: BTreeMap<Arc<str>, Vec<PartitionReplicas>>,
 }
 
 /// The replicas of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Replicas {
+pub struct PartitionReplicas {
     /// The partition number.
     pub number: i32,
     /// The leader's broker ID, or `None` during an election.
@@ -247,7 +247,7 @@ impl Metadata {
                 || Error::check(topic.error_code)
                     == Err(Error::Answer(ResponseError::LeaderNotAvailable));
             let name = topic.name.as_ref().filter(|_| is_there)?;
-            let partitions = topic.partitions.iter().map(|partition| Replicas {
+            let partitions = topic.partitions.iter().map(|partition| PartitionReplicas {
                 number: partition.partition_index,
                 leader: Some(partition.leader_id.0).filter(|id| *id >= 0),
                 all: partition.replica_nodes.iter().map(|id| id.0).collect(),

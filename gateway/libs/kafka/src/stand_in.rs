@@ -50,13 +50,13 @@ use crate::{
 #[derive(Debug)]
 pub struct Broker {
     address: SocketAddr,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<BrokerState>>,
     task: JoinHandle<()>,
 }
 
 /// The broker's state.
 #[derive(Debug, Default)]
-struct State {
+struct BrokerState {
     /// The batches of each partition, as produced.
     topics: BTreeMap<Arc<str>, Vec<Vec<Bytes>>>,
     /// The committed offsets of the only group.
@@ -83,9 +83,9 @@ impl Broker {
         let address = listener.local_addr().expect("a listener has an address");
         let topics = topics.iter();
         let topics = topics.map(|(name, count)| (Arc::from(*name), vec![Vec::new(); *count]));
-        let state = Arc::new(Mutex::new(State {
+        let state = Arc::new(Mutex::new(BrokerState {
             topics: topics.collect(),
-            ..State::default()
+            ..BrokerState::default()
         }));
         let served = state.clone();
         let task = tokio::spawn(async move {
@@ -176,7 +176,7 @@ impl Drop for Broker {
     }
 }
 
-async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>, address: SocketAddr) {
+async fn serve(mut stream: TcpStream, state: Arc<Mutex<BrokerState>>, address: SocketAddr) {
     let mut is_known = lock(&state).user.is_none();
     while let Ok(length) = stream.read_u32().await {
         let mut request = vec![0; length as usize];
@@ -218,7 +218,7 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>, address: SocketA
 /// Writes the response and returns whether there is one.
 async fn respond(
     asked: RequestKind,
-    state: &Mutex<State>,
+    state: &Mutex<BrokerState>,
     address: SocketAddr,
     is_known: bool,
     version: i16,
@@ -462,7 +462,7 @@ fn partition(topic: &str, number: i32) -> Partition {
     Partition { topic, number }
 }
 
-impl State {
+impl BrokerState {
     fn batches(&self, partition: &Partition) -> &[Bytes] {
         let number = usize::try_from(partition.number).unwrap_or(usize::MAX);
         let partitions = self.topics.get(&partition.topic);

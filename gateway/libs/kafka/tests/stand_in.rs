@@ -69,13 +69,13 @@ fn message(key: Option<&str>, value: &str) -> Message {
 
 /// Records what a consumer received, by partition.
 #[derive(Default)]
-struct Notes {
+struct RecordingHandler {
     values: Mutex<BTreeMap<i32, Vec<String>>>,
     committed: Mutex<BTreeMap<i32, i64>>,
     assigned: Mutex<Vec<usize>>,
 }
 
-impl Reader for Notes {
+impl Reader for RecordingHandler {
     fn assigned(&self, member: &str, partitions: &[Partition]) {
         assert_eq!(member, "member");
         self.assigned.lock().unwrap().push(partitions.len());
@@ -151,7 +151,7 @@ async fn produced_records_are_consumed_once_and_committed() {
         let messages = vec![message(Some("a"), "one"), message(Some("b"), "two")];
         producer.write("lines", messages).await.unwrap();
     }
-    let (notes, stop) = (Notes::default(), CancellationToken::new());
+    let (notes, stop) = (RecordingHandler::default(), CancellationToken::new());
     let (cluster, options) = (Cluster::new(settings(&broker)), options("lines"));
     let reading = consumer::run(&cluster, &options, &notes, &stop);
     let acting = async {

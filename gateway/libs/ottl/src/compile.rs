@@ -9,7 +9,7 @@ use crate::error::nearest;
 use crate::eval::{Condition, Expr, Scope};
 use crate::functions::{Call, Compile, Function, Functions, Run, known};
 use crate::path::{Key, Names, Path, resolve};
-use crate::tree::{self, Expression, Node, Segment};
+use crate::tree::{self, Expression, Node, PathSegment};
 use crate::value::{Map, compare};
 use crate::{CompileError, EvalError, Value, math, parser};
 
@@ -280,7 +280,7 @@ impl Compiler {
         }
     }
 
-    fn path(&mut self, at: usize, segments: &[Segment]) -> Result<Expr, CompileError> {
+    fn path(&mut self, at: usize, segments: &[PathSegment]) -> Result<Expr, CompileError> {
         let name = &segments[0].name;
         if !self.is_local(name) {
             return self
@@ -296,7 +296,7 @@ impl Compiler {
     }
 
     /// Compiles a path to a telemetry field.
-    fn place(&mut self, at: usize, segments: &[Segment]) -> Result<Path, CompileError> {
+    fn place(&mut self, at: usize, segments: &[PathSegment]) -> Result<Path, CompileError> {
         let place = resolve(self.target.level, self.target.names, at, segments)?;
         let last = segments.last().map_or(&[][..], |segment| &segment.keys);
         let keys = self.keys(last)?;
@@ -319,7 +319,7 @@ impl Compiler {
         keys.collect()
     }
 
-    fn converter(&mut self, at: usize, call: &tree::Call) -> Result<Call, CompileError> {
+    fn converter(&mut self, at: usize, call: &tree::CallExpression) -> Result<Call, CompileError> {
         if call
             .name
             .starts_with(|first: char| first.is_ascii_lowercase())
@@ -333,7 +333,7 @@ impl Compiler {
         self.call(at, call)
     }
 
-    fn call(&mut self, at: usize, call: &tree::Call) -> Result<Call, CompileError> {
+    fn call(&mut self, at: usize, call: &tree::CallExpression) -> Result<Call, CompileError> {
         let name = &call.name;
         let Some(function) = self.function(name) else {
             let known = known(self.target.functions, self.target.level);

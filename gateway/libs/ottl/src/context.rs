@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use protos::{Fields, MetricKind, otlp::Message as _, otlp::metrics::v1::Metric, write};
 
 use crate::EvalError;
-use crate::record::Record;
+use crate::record::EncodedRecord;
 use crate::value::Map;
 
 /// An OTTL context: the kind of item that statements run on.
@@ -93,7 +93,7 @@ pub struct Client {
 /// The current item and its enclosing messages.
 #[derive(Debug)]
 pub(crate) struct Context<'a> {
-    frames: [Record<'a>; FRAMES],
+    frames: [EncodedRecord<'a>; FRAMES],
     /// The type of the current metric.
     pub(crate) kind: Option<MetricKind>,
     /// The index of the current span event.
@@ -123,11 +123,11 @@ impl<'a> Context<'a> {
         }
     }
 
-    pub(crate) fn frame(&self, frame: Frame) -> &Record<'a> {
+    pub(crate) fn frame(&self, frame: Frame) -> &EncodedRecord<'a> {
         &self.frames[frame as usize]
     }
 
-    pub(crate) fn frame_mut(&mut self, frame: Frame) -> &mut Record<'a> {
+    pub(crate) fn frame_mut(&mut self, frame: Frame) -> &mut EncodedRecord<'a> {
         &mut self.frames[frame as usize]
     }
 

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::context::Context;
 use crate::functions::Call;
 use crate::path::{Key, Path, pick};
-use crate::tree::{Comparison, Operator};
+use crate::tree::{ArithmeticOperator, ComparisonOperator};
 use crate::value::{Map, compare};
 use crate::{EvalError, Value, math};
 
@@ -17,7 +17,7 @@ pub(crate) enum Expr {
     Call(Box<Call>),
     List(Vec<Self>),
     Map(Vec<(String, Self)>),
-    Math(Operator, Box<(Self, Self)>),
+    Math(ArithmeticOperator, Box<(Self, Self)>),
     Minus(Box<Self>),
     /// A lambda parameter and the keys that index it.
     Local(String, Vec<Key>),
@@ -31,7 +31,7 @@ pub(crate) enum Condition {
     Not(Box<Self>),
     All(Vec<Self>),
     Any(Vec<Self>),
-    Compare(Comparison, Box<(Expr, Expr)>),
+    Compare(ComparisonOperator, Box<(Expr, Expr)>),
     /// A converter that returns a boolean.
     Call(Box<Call>),
 }
@@ -40,12 +40,12 @@ pub(crate) enum Condition {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scope<'v> {
     pub(crate) context: &'v Context<'v>,
-    locals: Option<&'v Locals<'v>>,
+    locals: Option<&'v LambdaLocals<'v>>,
 }
 
 /// The arguments of the lambda being evaluated.
 #[derive(Debug)]
-struct Locals<'v> {
+struct LambdaLocals<'v> {
     names: &'v [String],
     values: &'v [Value<'v>],
     outer: Option<&'v Self>,
@@ -64,7 +64,7 @@ impl Lambda {
         scope: Scope<'_>,
         arguments: &[Value<'_>],
     ) -> Result<Value<'static>, EvalError> {
-        let locals = Locals {
+        let locals = LambdaLocals {
             names: &self.names,
             values: arguments,
             outer: scope.locals,

@@ -8,11 +8,11 @@ use crate::CompileError;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Token<'t> {
     pub(crate) at: usize,
-    pub(crate) kind: Kind<'t>,
+    pub(crate) kind: TokenKind<'t>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Kind<'t> {
+pub(crate) enum TokenKind<'t> {
     /// A name or a keyword.
     Word(&'t str),
     Text(String),
@@ -23,7 +23,7 @@ pub(crate) enum Kind<'t> {
     End,
 }
 
-impl fmt::Display for Kind<'_> {
+impl fmt::Display for TokenKind<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Word(word) => write!(formatter, "`{word}`"),
@@ -53,7 +53,7 @@ pub(crate) fn tokens(text: &str) -> Result<Vec<Token<'_>>, CompileError> {
         let Some(first) = rest.chars().next() else {
             tokens.push(Token {
                 at,
-                kind: Kind::End,
+                kind: TokenKind::End,
             });
             return Ok(tokens);
         };
@@ -64,10 +64,10 @@ pub(crate) fn tokens(text: &str) -> Result<Vec<Token<'_>>, CompileError> {
             'a'..='z' | 'A'..='Z' => {
                 let word =
                     &rest[..length_of(rest, |byte| byte.is_ascii_alphanumeric() || byte == b'_')];
-                (Kind::Word(word), word.len())
+                (TokenKind::Word(word), word.len())
             }
             _ => match SIGNS.iter().find(|sign| rest.starts_with(**sign)) {
-                Some(sign) => (Kind::Sign(sign), sign.len()),
+                Some(sign) => (TokenKind::Sign(sign), sign.len()),
                 None => {
                     return Err(CompileError::new(
                         at,
@@ -85,7 +85,7 @@ fn length_of(text: &str, belongs: impl Fn(u8) -> bool) -> usize {
     text.bytes().take_while(|byte| belongs(*byte)).count()
 }
 
-fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), CompileError> {
+fn number(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), CompileError> {
     if let Some(digits) = rest.strip_prefix("0x") {
         let digits = &digits[..length_of(digits, |byte| byte.is_ascii_hexdigit())];
         if !digits.is_empty() {
@@ -96,7 +96,7 @@ fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), CompileError>
                     "a bytes literal needs an even number of hexadecimal digits",
                 )
             })?;
-            return Ok((Kind::Bytes(bytes), digits.len() + 2));
+            return Ok((TokenKind::Bytes(bytes), digits.len() + 2));
         }
     }
     let digits = |text: &str| length_of(text, |byte| byte.is_ascii_digit());
@@ -104,7 +104,7 @@ fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), CompileError>
     if !rest[length..].starts_with('.') {
         let number = rest[..length].parse();
         let number = number.map_err(|_| CompileError::new(at, "the number is too large"))?;
-        return Ok((Kind::Int(number), length));
+        return Ok((TokenKind::Int(number), length));
     }
     length += 1;
     length += digits(&rest[length..]);
@@ -116,7 +116,7 @@ fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), CompileError>
         }
     }
     match rest[..length].parse::<f64>() {
-        Ok(number) if number.is_finite() => Ok((Kind::Double(number), length)),
+        Ok(number) if number.is_finite() => Ok((TokenKind::Double(number), length)),
         _ => Err(CompileError::new(at, "the number is too large")),
     }
 }
@@ -132,7 +132,7 @@ pub(crate) fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Parses a string literal with Go's escape sequences.
-fn string(rest: &str, at: usize) -> Result<(Kind<'static>, usize), CompileError> {
+fn string(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), CompileError> {
     let mut bytes = Vec::new();
     let mut letters = rest.char_indices().skip(1);
     while let Some((index, letter)) = letters.next() {
@@ -141,7 +141,7 @@ fn string(rest: &str, at: usize) -> Result<(Kind<'static>, usize), CompileError>
                 let text = String::from_utf8(bytes);
                 let text =
                     text.map_err(|_| CompileError::new(at, "the string is not valid UTF-8"))?;
-                return Ok((Kind::Text(text), index + 1));
+                return Ok((TokenKind::Text(text), index + 1));
             }
             '\n' => {
                 return Err(CompileError::new(
@@ -201,9 +201,9 @@ fn escape(rest: &str) -> Option<(Vec<u8>, usize)> {
 mod tests {
     use super::*;
 
-    fn kinds(text: &str) -> Vec<Kind<'_>> {
+    fn kinds(text: &str) -> Vec<TokenKind<'_>> {
         let mut kinds: Vec<_> = tokens(text).unwrap().into_iter().map(|t| t.kind).collect();
-        assert_eq!(kinds.pop(), Some(Kind::End));
+        assert_eq!(kinds.pop(), Some(TokenKind::End));
         kinds
     }
 
@@ -212,14 +212,14 @@ mod tests {
         assert_eq!(
             kinds(r#"x1 0x0aF1 12 1. .5 1.5e-3 => "a\"\\\n\x41\u00e9\101""#),
             [
-                Kind::Word("x1"),
-                Kind::Bytes(vec![10, 0xf1]),
-                Kind::Int(12),
-                Kind::Double(1.0),
-                Kind::Double(0.5),
-                Kind::Double(0.0015),
-                Kind::Sign("=>"),
-                Kind::Text("a\"\\\nAéA".to_owned()),
+                TokenKind::Word("x1"),
+                TokenKind::Bytes(vec![10, 0xf1]),
+                TokenKind::Int(12),
+                TokenKind::Double(1.0),
+                TokenKind::Double(0.5),
+                TokenKind::Double(0.0015),
+                TokenKind::Sign("=>"),
+                TokenKind::Text("a\"\\\nAéA".to_owned()),
             ]
         );
     }

@@ -1,16 +1,16 @@
 //! Arithmetic on numbers, times and durations.
 
-use crate::tree::Operator;
+use crate::tree::ArithmeticOperator;
 use crate::value::Time;
 use crate::{EvalError, Value};
 
 /// As in Go, integer arithmetic yields integers and wraps on overflow.
 pub(crate) fn calculate<'v>(
     left: Value<'_>,
-    operator: Operator,
+    operator: ArithmeticOperator,
     right: Value<'_>,
 ) -> Result<Value<'v>, EvalError> {
-    use Operator::{Add, Divide, Multiply, Subtract};
+    use ArithmeticOperator::{Add, Divide, Multiply, Subtract};
     let zero = || EvalError::new("attempted to divide by 0");
     Ok(match (left, operator, right) {
         (Value::Int(_), Divide, Value::Int(0)) => return Err(zero()),
@@ -66,12 +66,12 @@ fn later<'v>(time: Time, nanoseconds: i64) -> Result<Value<'v>, EvalError> {
     Ok(Value::Time(Time { zone, ..moved }))
 }
 
-fn cannot(left: &Value<'_>, operator: Operator, right: &Value<'_>) -> EvalError {
+fn cannot(left: &Value<'_>, operator: ArithmeticOperator, right: &Value<'_>) -> EvalError {
     let what = match operator {
-        Operator::Add => "add",
-        Operator::Subtract => "subtract",
-        Operator::Multiply => "multiply",
-        Operator::Divide => "divide",
+        ArithmeticOperator::Add => "add",
+        ArithmeticOperator::Subtract => "subtract",
+        ArithmeticOperator::Multiply => "multiply",
+        ArithmeticOperator::Divide => "divide",
     };
     let (left, right) = (left.type_name(), right.type_name());
     EvalError::new(format!("cannot {what} {left} and {right}"))
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn mixed_types_follow_go() {
-        use Operator::{Add, Divide, Multiply, Subtract};
+        use ArithmeticOperator::{Add, Divide, Multiply, Subtract};
         let time = |at| Value::Time(Time::utc(at).unwrap());
         let table = [
             (Value::Int(7), Divide, Value::Int(2), "Int(3)"),

@@ -9,17 +9,17 @@ use std::ops::Range;
 use protos::write;
 
 #[derive(Debug)]
-pub(crate) struct Output<'a> {
+pub(crate) struct OutputWriter<'a> {
     body: &'a [u8],
     /// Pieces that have not been written yet.
-    waiting: Vec<Piece>,
+    waiting: Vec<OutputSegment>,
     /// The open messages, outermost first.
-    open: Vec<Message>,
+    open: Vec<OpenMessage>,
     out: Vec<u8>,
 }
 
 #[derive(Clone, Debug)]
-enum Piece {
+enum OutputSegment {
     Old(Range<usize>),
     /// The tag and length of a message. An open message has no length yet.
     Header {
@@ -29,7 +29,7 @@ enum Piece {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Message {
+struct OpenMessage {
     number: u32,
     /// The original length.
     length: usize,
@@ -37,7 +37,7 @@ struct Message {
     waiting: usize,
     /// Offset of its content in the output, once written.
     content: Option<usize>,
-    /// Length of the prefix that [`close`](Output::close) can replace.
+    /// Length of the prefix that [`close`](OutputWriter::close) can replace.
     first: usize,
 }
 
@@ -45,7 +45,7 @@ fn header_length(number: u32, length: usize) -> usize {
     write::number_len(u64::from(number) << 3) + write::number_len(length as u64)
 }
 
-impl Piece {
+impl OutputSegment {
     fn length(&self) -> usize {
         match self {
             Self::Old(range) => range.len(),
@@ -54,7 +54,7 @@ impl Piece {
     }
 }
 
-impl<'a> Output<'a> {
+impl<'a> OutputWriter<'a> {
     pub(crate) fn new(body: &'a [u8]) -> Self {
         Self {
             body,
@@ -69,8 +69,8 @@ impl<'a> Output<'a> {
         let start = part.as_ptr() as usize - self.body.as_ptr() as usize;
         let range = start..start + part.len();
         match self.waiting.last_mut() {
-            Some(Piece::Old(last)) if last.end == range.start => last.end = range.end,
-            _ => self.waiting.push(Piece::Old(range)),
+            Some(OutputSegment::Old(last)) if last.end == range.start => last.end = range.end,
+            _ => self.waiting.push(OutputSegment::Old(range)),
         }
     }
 
@@ -88,7 +88,7 @@ impl<'a> Output<'a> {
     /// Opens a message that replaces one of `length` bytes. It ends with [`close`](Self::close) or
     /// [`abandon`](Self::abandon).
     pub(crate) fn open(&mut self, number: u32, length: usize) {
-        self.open.push(Message {
+        self.open.push(OpenMessage {
             number,
             length,
             waiting: self.waiting.len(),
@@ -96,7 +96,7 @@ impl<'a> Output<'a> {
             first: 0,
         });
         let length = None;
-        self.waiting.push(Piece::Header { number, length });
+        self.waiting.push(OutputSegment::Header { number, length });
     }
 
     /// Marks the content so far as the prefix that `close` can replace.
@@ -109,7 +109,7 @@ impl<'a> Output<'a> {
                 Some(_) => &self.waiting[..],
                 None => &self.waiting[message.waiting + 1..],
             };
-            message.first = written + waiting.iter().map(Piece::length).sum::<usize>();
+            message.first = written + waiting.iter().map(OutputSegment::length).sum::<usize>();
         }
     }
 
@@ -138,9 +138,9 @@ impl<'a> Output<'a> {
         };
         let Some(content) = message.content else {
             let inner = self.waiting[message.waiting + 1..].iter();
-            self.waiting[message.waiting] = Piece::Header {
+            self.waiting[message.waiting] = OutputSegment::Header {
                 number: message.number,
-                length: Some(inner.map(Piece::length).sum()),
+                length: Some(inner.map(OutputSegment::length).sum()),
             };
             return;
         };
@@ -163,8 +163,8 @@ impl<'a> Output<'a> {
     fn flush(&mut self) {
         for piece in self.waiting.drain(..) {
             match piece {
-                Piece::Old(range) => self.out.extend_from_slice(&self.body[range]),
-                Piece::Header { number, length } => {
+                OutputSegment::Old(range) => self.out.extend_from_slice(&self.body[range]),
+                OutputSegment::Header { number, length } => {
                     let mut open = self.open.iter_mut();
                     let open = match length {
                         Some(_) => None,
@@ -183,7 +183,7 @@ impl<'a> Output<'a> {
 
     /// Returns the new request.
     pub(crate) fn finish(mut self) -> Vec<u8> {
-        let waiting = self.waiting.iter().map(Piece::length).sum();
+        let waiting = self.waiting.iter().map(OutputSegment::length).sum();
         self.out.reserve_exact(waiting);
         self.flush();
         if self.out.len() < self.out.capacity() / 2 {

@@ -2,8 +2,11 @@
 //! where.
 
 use crate::CompileError;
-use crate::lexer::{Kind, Token, tokens};
-use crate::tree::{Call, Comparison, Expression, Node, Operator, Segment, Statement, binding};
+use crate::lexer::{Token, TokenKind, tokens};
+use crate::tree::{
+    ArithmeticOperator, CallExpression, ComparisonOperator, Expression, Node, PathSegment,
+    Statement, binding,
+};
 
 /// Maximum length of a statement or condition.
 pub const STATEMENT_BYTES_MAX: usize = 64 << 10;
@@ -55,18 +58,18 @@ impl<'t> Parser<'t> {
         &self.tokens[self.next]
     }
 
-    fn take_if(&mut self, kind: &Kind<'_>) -> bool {
+    fn take_if(&mut self, kind: &TokenKind<'_>) -> bool {
         let is_there = self.peek().kind == *kind;
         self.next += usize::from(is_there);
         is_there
     }
 
     fn take_sign(&mut self, sign: &'static str) -> bool {
-        self.take_if(&Kind::Sign(sign))
+        self.take_if(&TokenKind::Sign(sign))
     }
 
     fn take_word(&mut self, word: &str) -> bool {
-        self.take_if(&Kind::Word(word))
+        self.take_if(&TokenKind::Word(word))
     }
 
     fn unexpected(&self, wanted: &str) -> CompileError {
@@ -84,7 +87,7 @@ impl<'t> Parser<'t> {
 
     fn end(&self) -> Result<(), CompileError> {
         match self.peek().kind {
-            Kind::End => Ok(()),
+            TokenKind::End => Ok(()),
             _ => Err(self.unexpected("the end")),
         }
     }
@@ -120,12 +123,12 @@ impl<'t> Parser<'t> {
             let right = self.expression(infix.binding() + 1)?;
             let node = match (infix, left.node) {
                 // Flatten a chain into one list, so that its length does not count as depth.
-                (Infix::All, Node::All(mut parts)) => {
+                (InfixOperator::All, Node::All(mut parts)) => {
                     self.depth -= 1;
                     parts.push(right);
                     Node::All(parts)
                 }
-                (Infix::Any, Node::Any(mut parts)) => {
+                (InfixOperator::Any, Node::Any(mut parts)) => {
                     self.depth -= 1;
                     parts.push(right);
                     Node::Any(parts)
@@ -139,22 +142,22 @@ impl<'t> Parser<'t> {
     }
 
     /// Peeks at the next operator if its precedence is at least `floor`.
-    fn infix(&self, floor: u8) -> Option<Infix> {
-        use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual};
+    fn infix(&self, floor: u8) -> Option<InfixOperator> {
+        use ComparisonOperator::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual};
         let infix = match self.peek().kind {
-            Kind::Word("or") => Infix::Any,
-            Kind::Word("and") => Infix::All,
-            Kind::Sign(sign) => match sign {
-                "==" => Infix::Compare(Equal),
-                "!=" => Infix::Compare(NotEqual),
-                "<" => Infix::Compare(Less),
-                "<=" => Infix::Compare(LessOrEqual),
-                ">=" => Infix::Compare(GreaterOrEqual),
-                ">" => Infix::Compare(Greater),
-                "+" => Infix::Math(Operator::Add),
-                "-" => Infix::Math(Operator::Subtract),
-                "*" => Infix::Math(Operator::Multiply),
-                "/" => Infix::Math(Operator::Divide),
+            TokenKind::Word("or") => InfixOperator::Any,
+            TokenKind::Word("and") => InfixOperator::All,
+            TokenKind::Sign(sign) => match sign {
+                "==" => InfixOperator::Compare(Equal),
+                "!=" => InfixOperator::Compare(NotEqual),
+                "<" => InfixOperator::Compare(Less),
+                "<=" => InfixOperator::Compare(LessOrEqual),
+                ">=" => InfixOperator::Compare(GreaterOrEqual),
+                ">" => InfixOperator::Compare(Greater),
+                "+" => InfixOperator::Math(ArithmeticOperator::Add),
+                "-" => InfixOperator::Math(ArithmeticOperator::Subtract),
+                "*" => InfixOperator::Math(ArithmeticOperator::Multiply),
+                "/" => InfixOperator::Math(ArithmeticOperator::Divide),
                 _ => return None,
             },
             _ => return None,
@@ -175,30 +178,32 @@ impl<'t> Parser<'t> {
     fn value(&mut self) -> Result<Expression, CompileError> {
         let Token { at, kind } = self.peek().clone();
         let node = match kind {
-            Kind::Text(text) => Node::Text(text),
-            Kind::Int(number) => Node::Int(number),
-            Kind::Double(number) => Node::Double(number),
-            Kind::Bytes(bytes) => Node::Bytes(bytes),
-            Kind::Word("nil") => Node::Nil,
-            Kind::Word("true") => Node::Bool(true),
-            Kind::Word("false") => Node::Bool(false),
-            Kind::Word("not" | "and" | "or" | "where") => return Err(self.unexpected("a value")),
-            Kind::Word(name) => {
+            TokenKind::Text(text) => Node::Text(text),
+            TokenKind::Int(number) => Node::Int(number),
+            TokenKind::Double(number) => Node::Double(number),
+            TokenKind::Bytes(bytes) => Node::Bytes(bytes),
+            TokenKind::Word("nil") => Node::Nil,
+            TokenKind::Word("true") => Node::Bool(true),
+            TokenKind::Word("false") => Node::Bool(false),
+            TokenKind::Word("not" | "and" | "or" | "where") => {
+                return Err(self.unexpected("a value"));
+            }
+            TokenKind::Word(name) => {
                 self.next += 1;
                 let node = self.named(name)?;
                 return Ok(Expression { at, node });
             }
-            Kind::Sign("[") => {
+            TokenKind::Sign("[") => {
                 self.next += 1;
                 let node = Node::List(self.list("]", Self::whole)?);
                 return Ok(Expression { at, node });
             }
-            Kind::Sign("{") => {
+            TokenKind::Sign("{") => {
                 self.next += 1;
                 let node = Node::Map(self.map()?);
                 return Ok(Expression { at, node });
             }
-            Kind::Sign("(") => {
+            TokenKind::Sign("(") => {
                 if let Some(names) = self.lambda() {
                     let node = Node::Lambda(names, Box::new(self.whole()?));
                     return Ok(Expression { at, node });
@@ -208,7 +213,7 @@ impl<'t> Parser<'t> {
                 self.expect(")")?;
                 return Ok(Expression { at, ..inner });
             }
-            Kind::Sign(_) | Kind::End => return Err(self.unexpected("a value")),
+            TokenKind::Sign(_) | TokenKind::End => return Err(self.unexpected("a value")),
         };
         self.next += 1;
         Ok(Expression { at, node })
@@ -222,7 +227,7 @@ impl<'t> Parser<'t> {
     fn named(&mut self, name: &str) -> Result<Node, CompileError> {
         if self.take_sign("(") {
             let arguments = self.list(")", Self::argument)?;
-            return Ok(Node::Call(Call {
+            return Ok(Node::Call(CallExpression {
                 name: name.to_owned(),
                 arguments,
                 keys: self.keys()?,
@@ -231,16 +236,16 @@ impl<'t> Parser<'t> {
         if name.starts_with(|first: char| first.is_ascii_uppercase()) {
             return Ok(Node::Name(name.to_owned()));
         }
-        let mut segments = vec![Segment {
+        let mut segments = vec![PathSegment {
             name: name.to_owned(),
             keys: self.keys()?,
         }];
         while self.take_sign(".") {
-            let Kind::Word(name) = self.peek().kind else {
+            let TokenKind::Word(name) = self.peek().kind else {
                 return Err(self.unexpected("the rest of a path"));
             };
             self.next += 1;
-            segments.push(Segment {
+            segments.push(PathSegment {
                 name: name.to_owned(),
                 keys: self.keys()?,
             });
@@ -250,7 +255,7 @@ impl<'t> Parser<'t> {
 
     fn argument(&mut self) -> Result<(Option<String>, Expression), CompileError> {
         let name = match (&self.peek().kind, self.tokens.get(self.next + 1)) {
-            (Kind::Word(name), Some(next)) if next.kind == Kind::Sign("=") => {
+            (TokenKind::Word(name), Some(next)) if next.kind == TokenKind::Sign("=") => {
                 Some((*name).to_owned())
             }
             _ => None,
@@ -295,7 +300,7 @@ impl<'t> Parser<'t> {
     fn map(&mut self) -> Result<Vec<(String, Expression)>, CompileError> {
         let mut entries = Vec::new();
         while !self.take_sign("}") {
-            let Kind::Text(key) = self.peek().kind.clone() else {
+            let TokenKind::Text(key) = self.peek().kind.clone() else {
                 return Err(self.unexpected("a quoted key or `}`"));
             };
             self.next += 1;
@@ -314,21 +319,21 @@ impl<'t> Parser<'t> {
         loop {
             taken += 2;
             match rest.next()? {
-                Kind::Sign(")") if names.is_empty() => {
+                TokenKind::Sign(")") if names.is_empty() => {
                     taken -= 1;
                     break;
                 }
-                Kind::Word(name) => names.push((*name).to_owned()),
-                Kind::Sign("_") => names.push("_".to_owned()),
+                TokenKind::Word(name) => names.push((*name).to_owned()),
+                TokenKind::Sign("_") => names.push("_".to_owned()),
                 _ => return None,
             }
             match rest.next()? {
-                Kind::Sign(")") => break,
-                Kind::Sign(",") => {}
+                TokenKind::Sign(")") => break,
+                TokenKind::Sign(",") => {}
                 _ => return None,
             }
         }
-        if rest.next()? != &Kind::Sign("=>") {
+        if rest.next()? != &TokenKind::Sign("=>") {
             return None;
         }
         self.next += taken + 1;
@@ -337,14 +342,14 @@ impl<'t> Parser<'t> {
 }
 
 #[derive(Clone, Copy)]
-enum Infix {
+enum InfixOperator {
     Any,
     All,
-    Compare(Comparison),
-    Math(Operator),
+    Compare(ComparisonOperator),
+    Math(ArithmeticOperator),
 }
 
-impl Infix {
+impl InfixOperator {
     const fn binding(self) -> u8 {
         match self {
             Self::Any => binding::ANY,

@@ -12,14 +12,14 @@ use crate::value::{KEY, LINEAR_SEARCH_MAX, VALUE, Value, write_attribute, write_
 
 /// An encoded message.
 #[derive(Debug, Default)]
-pub(crate) struct Record<'a> {
+pub(crate) struct EncodedRecord<'a> {
     source: Cow<'a, [u8]>,
     /// Buffer of the fields that were written.
     new: Vec<u8>,
     /// The field index, if `is_apart`.
-    parts: Vec<Part>,
+    parts: Vec<FieldLocation>,
     /// The range of attributes in `parts`, computed on first use.
-    attributes: Option<Attributes>,
+    attributes: Option<AttributeIndex>,
     /// A repeated field whose parts are adjacent, so that lookups of other fields can skip them.
     children: Option<u32>,
     is_apart: bool,
@@ -28,16 +28,16 @@ pub(crate) struct Record<'a> {
 
 /// The location of a field in the source or in the buffer of written fields.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Part {
+pub(crate) struct FieldLocation {
     number: u32,
     is_new: bool,
     /// The [`mark`] of an attribute's key, or 0 if the attributes have not been indexed.
     mark: u16,
     /// The whole field, including its tag and length.
-    raw: Extent,
+    raw: ByteRange,
     /// The key and the value of an attribute.
-    key: Extent,
-    value: Extent,
+    key: ByteRange,
+    value: ByteRange,
 }
 
 /// A cheap fingerprint of a key: most different keys have different lengths.
@@ -47,7 +47,7 @@ fn mark(key: &[u8]) -> u16 {
 
 /// The range of parts that contains the indexed attributes, and their field number.
 #[derive(Clone, Copy, Debug)]
-struct Attributes {
+struct AttributeIndex {
     number: u32,
     start: usize,
     end: usize,
@@ -55,13 +55,13 @@ struct Attributes {
 
 /// An attribute that is encoded once and inserted into many messages.
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub(crate) struct EncodedAttribute {
     raw: Vec<u8>,
-    key: Extent,
-    value: Extent,
+    key: ByteRange,
+    value: ByteRange,
 }
 
-impl Entry {
+impl EncodedAttribute {
     pub(crate) fn new(key: &str, value: &[u8]) -> Self {
         let mut raw = Vec::new();
         write_attribute(&mut raw, 1, key, value);
@@ -72,12 +72,12 @@ impl Entry {
 
 /// A byte range. Protobuf messages are limited to 2 GiB.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Extent {
+struct ByteRange {
     start: u32,
     end: u32,
 }
 
-impl Extent {
+impl ByteRange {
     fn new(range: Range<usize>) -> Self {
         Self {
             start: range.start as u32,
@@ -117,12 +117,12 @@ impl Extent {
 /// `part` of `whole`, borrowed if `whole` is.
 pub(crate) fn part_of<'a>(whole: &Cow<'a, [u8]>, part: &[u8]) -> Cow<'a, [u8]> {
     match whole {
-        Cow::Borrowed(bytes) => Cow::Borrowed(Extent::within(bytes, part).of(bytes)),
+        Cow::Borrowed(bytes) => Cow::Borrowed(ByteRange::within(bytes, part).of(bytes)),
         Cow::Owned(_) => Cow::Owned(part.to_vec()),
     }
 }
 
-impl<'a> Record<'a> {
+impl<'a> EncodedRecord<'a> {
     pub(crate) fn new(source: Cow<'a, [u8]>) -> Self {
         Self {
             source,
@@ -136,8 +136,8 @@ impl<'a> Record<'a> {
         let mut parts = Vec::new();
         for field in Fields::new(source) {
             if !leave(field) {
-                let raw = Extent::within(source, field.raw);
-                parts.push(Part::new(field.number, false, raw));
+                let raw = ByteRange::within(source, field.raw);
+                parts.push(FieldLocation::new(field.number, false, raw));
             }
         }
         Self {
@@ -210,8 +210,8 @@ impl<'a> Record<'a> {
     }
 
     /// The parts before and after the adjacent parts of field `number`.
-    fn around(&self, number: u32) -> (&[Part], &[Part]) {
-        let is_child = |part: &Part| part.number == number;
+    fn around(&self, number: u32) -> (&[FieldLocation], &[FieldLocation]) {
+        let is_child = |part: &FieldLocation| part.number == number;
         let start = self.parts.iter().position(is_child).unwrap_or(0);
         let end = self.parts.iter().rposition(is_child).map_or(0, |at| at + 1);
         (&self.parts[..start], &self.parts[end..])
@@ -222,7 +222,7 @@ impl<'a> Record<'a> {
     /// Statements read fields of a metric or span once per data point or event, which would otherwise be quadratic.
     pub(crate) fn skip_in_lookups(&mut self, number: u32) {
         self.split_fields(None);
-        let is_child = |part: &Part| part.number == number;
+        let is_child = |part: &FieldLocation| part.number == number;
         let start = self.parts.iter().position(is_child).unwrap_or(0);
         self.parts[start..].sort_by_key(|part| !is_child(part));
         self.children = Some(number);
@@ -407,8 +407,8 @@ impl<'a> Record<'a> {
     }
 
     /// The index in `parts` of the attribute with this key.
-    fn position(&self, attributes: Attributes, key: &[u8]) -> Option<usize> {
-        let Attributes { start, end, .. } = attributes;
+    fn position(&self, attributes: AttributeIndex, key: &[u8]) -> Option<usize> {
+        let AttributeIndex { start, end, .. } = attributes;
         let mark = mark(key);
         let mut parts = self.parts[start..end].iter();
         let found = parts
@@ -443,7 +443,7 @@ impl<'a> Record<'a> {
         if entries.is_empty() {
             return Ok(());
         }
-        let Attributes { start, end, .. } = self.find_attributes(number);
+        let AttributeIndex { start, end, .. } = self.find_attributes(number);
         let mut index: Option<HashMap<Vec<u8>, usize>> =
             (entries.len() > LINEAR_SEARCH_MAX).then(|| {
                 // In reverse, so that the first of duplicate keys wins.
@@ -483,7 +483,7 @@ impl<'a> Record<'a> {
 
     /// Inserts or replaces a pre-encoded attribute. The field's tag must fit in one byte, as it
     /// does for all OTLP attributes.
-    pub(crate) fn set_entry(&mut self, number: u32, entry: &Entry) {
+    pub(crate) fn set_entry(&mut self, number: u32, entry: &EncodedAttribute) {
         let attributes = self.find_attributes(number);
         let key = entry.key.of(&entry.raw);
         let found = self.position(attributes, key);
@@ -529,7 +529,7 @@ impl<'a> Record<'a> {
     }
 
     /// Replaces the attribute at index `found`, or appends a new one.
-    fn put(&mut self, found: Option<usize>, part: Part) {
+    fn put(&mut self, found: Option<usize>, part: FieldLocation) {
         self.is_changed = true;
         match (found, &mut self.attributes) {
             (Some(at), _) => self.parts[at] = part,
@@ -546,7 +546,7 @@ impl<'a> Record<'a> {
         if let Some(at) = self.position(attributes, key.as_bytes()) {
             self.is_changed = true;
             self.parts.remove(at);
-            self.attributes = Some(Attributes {
+            self.attributes = Some(AttributeIndex {
                 end: attributes.end - 1,
                 ..attributes
             });
@@ -568,7 +568,7 @@ impl<'a> Record<'a> {
     pub(crate) fn encode(&self, out: &mut Vec<u8>, range: impl Fn(u32) -> bool) {
         if self.is_apart {
             // Copy adjacent fields in one operation.
-            let mut run = (false, Extent::default());
+            let mut run = (false, ByteRange::default());
             for part in self.parts.iter().filter(|part| range(part.number)) {
                 if part.is_new == run.0 && part.raw.start == run.1.end {
                     run.1.end = part.raw.end;
@@ -617,7 +617,7 @@ impl<'a> Record<'a> {
         }) = measure(rest)
         {
             let end = at + raw.len();
-            let mut part = Part::new(number, false, Extent::new(at..end));
+            let mut part = FieldLocation::new(number, false, ByteRange::new(at..end));
             if attributes == Some(number) {
                 part.read(content, end);
             }
@@ -629,14 +629,14 @@ impl<'a> Record<'a> {
 
     /// Indexes the keys of the attributes in field `number`, unless that was already done.
     #[inline]
-    fn find_attributes(&mut self, number: u32) -> Attributes {
+    fn find_attributes(&mut self, number: u32) -> AttributeIndex {
         match self.attributes {
             Some(attributes) if attributes.number == number => attributes,
             _ => self.read_attributes(number),
         }
     }
 
-    fn read_attributes(&mut self, number: u32) -> Attributes {
+    fn read_attributes(&mut self, number: u32) -> AttributeIndex {
         if self.is_apart {
             for part in self.parts.iter_mut().filter(|part| part.number == number) {
                 let buffer = if part.is_new {
@@ -656,14 +656,14 @@ impl<'a> Record<'a> {
 
     /// The range of the attributes in field `number`, or the empty range where they would be
     /// inserted.
-    fn bounds(&self, number: u32) -> Attributes {
-        let is_attribute = |part: &Part| part.number == number;
+    fn bounds(&self, number: u32) -> AttributeIndex {
+        let is_attribute = |part: &FieldLocation| part.number == number;
         let last = self.parts.iter().rposition(is_attribute);
         let before = || self.parts.iter().rposition(|part| part.number < number);
         let end = last.or_else(before).map_or(0, |at| at + 1);
         let start = self.parts[..end].iter().position(is_attribute);
         let start = start.unwrap_or(end);
-        Attributes { number, start, end }
+        AttributeIndex { number, start, end }
     }
 
     /// Updates the range of attributes after other fields were added or removed.
@@ -677,32 +677,32 @@ impl<'a> Record<'a> {
         if is_new { &self.new } else { &self.source }
     }
 
-    fn raw(&self, part: &Part) -> &[u8] {
+    fn raw(&self, part: &FieldLocation) -> &[u8] {
         part.raw.of(self.buffer(part.is_new))
     }
 
-    fn attribute_of(&self, part: &Part) -> (&[u8], &[u8]) {
+    fn attribute_of(&self, part: &FieldLocation) -> (&[u8], &[u8]) {
         let buffer = self.buffer(part.is_new);
         (part.key.of(buffer), part.value.of(buffer))
     }
 }
 
-impl Part {
+impl FieldLocation {
     #[inline]
-    fn new(number: u32, is_new: bool, raw: Extent) -> Self {
+    fn new(number: u32, is_new: bool, raw: ByteRange) -> Self {
         Self {
             number,
             is_new,
             mark: 0,
             raw,
-            key: Extent::default(),
-            value: Extent::default(),
+            key: ByteRange::default(),
+            value: ByteRange::default(),
         }
     }
 
     /// Records the locations of an attribute's key and value.
     #[inline]
-    fn name(&mut self, key: &[u8], (key_at, value_at): (Extent, Extent)) {
+    fn name(&mut self, key: &[u8], (key_at, value_at): (ByteRange, ByteRange)) {
         (self.mark, self.key, self.value) = (mark(key), key_at, value_at);
     }
 
@@ -711,26 +711,26 @@ impl Part {
     fn read(&mut self, content: &[u8], end: usize) {
         let start = end - content.len();
         let (key, value) = attribute(content);
-        let place = |part: &[u8]| Extent::within(content, part).shifted(start);
+        let place = |part: &[u8]| ByteRange::within(content, part).shifted(start);
         self.name(key, (place(key), place(value)));
     }
 }
 
 /// Appends a field to the buffer of written fields.
-fn append(new: &mut Vec<u8>, number: u32, write: impl FnOnce(&mut Vec<u8>)) -> Part {
+fn append(new: &mut Vec<u8>, number: u32, write: impl FnOnce(&mut Vec<u8>)) -> FieldLocation {
     let start = new.len();
     write(new);
-    Part::new(number, true, Extent::new(start..new.len()))
+    FieldLocation::new(number, true, ByteRange::new(start..new.len()))
 }
 
 /// Computes the ranges of the key and value of an attribute that ends at `end`, given their
 /// lengths.
-fn ends(end: usize, key: usize, value: usize) -> (Extent, Extent) {
+fn ends(end: usize, key: usize, value: usize) -> (ByteRange, ByteRange) {
     let value_at = end - value;
     let key_end = value_at - 1 - write::number_len(value as u64);
     (
-        Extent::new(key_end - key..key_end),
-        Extent::new(value_at..end),
+        ByteRange::new(key_end - key..key_end),
+        ByteRange::new(value_at..end),
     )
 }
 
@@ -833,7 +833,7 @@ fn text(bytes: &[u8]) -> &str {
 /// Iterates over the fields of a record.
 pub(crate) enum RecordFields<'r, 'a> {
     Whole(Fields<'r>),
-    Apart(&'r Record<'a>, std::slice::Iter<'r, Part>),
+    Apart(&'r EncodedRecord<'a>, std::slice::Iter<'r, FieldLocation>),
 }
 
 impl<'r> Iterator for RecordFields<'r, '_> {
@@ -863,7 +863,7 @@ mod tests {
     #[test]
     fn setting_the_same_value_changes_nothing() {
         let bytes = message();
-        let mut record = Record::new(Cow::Borrowed(&bytes));
+        let mut record = EncodedRecord::new(Cow::Borrowed(&bytes));
         record.set_text(1, "name");
         record.set_varint(9, 7);
         record.set_varint(10, 0);
@@ -876,7 +876,7 @@ mod tests {
     #[test]
     fn fields_keep_their_order() {
         let bytes = message();
-        let mut record = Record::new(Cow::Borrowed(&bytes));
+        let mut record = EncodedRecord::new(Cow::Borrowed(&bytes));
         record.set_text(1, "other");
         record.set_attribute(3, "c", b"");
         record.set_attribute(3, "a", &[0x10, 0]);
@@ -895,7 +895,7 @@ mod tests {
     #[test]
     fn many_attributes_are_merged_in_place() {
         let bytes = message();
-        let mut record = Record::new(Cow::Borrowed(&bytes));
+        let mut record = EncodedRecord::new(Cow::Borrowed(&bytes));
         let keys = ('a'..='z')
             .chain(['z'])
             .map(|key| Cow::from(key.to_string()));
@@ -916,7 +916,7 @@ mod tests {
         for number in [11, 15, 11, 11] {
             write::bytes(&mut bytes, number, b"x");
         }
-        let mut record = Record::new(Cow::Borrowed(&bytes));
+        let mut record = EncodedRecord::new(Cow::Borrowed(&bytes));
         record.skip_in_lookups(11);
         assert!(!record.is_changed());
         record.set_varint(12, 1);

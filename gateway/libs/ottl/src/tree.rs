@@ -33,15 +33,15 @@ pub(crate) enum Node {
     Bytes(Vec<u8>),
     /// An enum symbol, or a function passed as an argument.
     Name(String),
-    Path(Vec<Segment>),
-    Call(Call),
+    Path(Vec<PathSegment>),
+    Call(CallExpression),
     List(Vec<Expression>),
     Map(Vec<(String, Expression)>),
     Lambda(Vec<String>, Box<Expression>),
     /// A unary sign; true means minus.
     Signed(bool, Box<Expression>),
-    Math(Operator, Box<Expression>, Box<Expression>),
-    Compare(Comparison, Box<Expression>, Box<Expression>),
+    Math(ArithmeticOperator, Box<Expression>, Box<Expression>),
+    Compare(ComparisonOperator, Box<Expression>, Box<Expression>),
     Not(Box<Expression>),
     All(Vec<Expression>),
     Any(Vec<Expression>),
@@ -49,21 +49,21 @@ pub(crate) enum Node {
 
 /// A path segment and its indexes.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Segment {
+pub(crate) struct PathSegment {
     pub(crate) name: String,
     pub(crate) keys: Vec<Expression>,
 }
 
 /// A call of an editor or converter.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Call {
+pub(crate) struct CallExpression {
     pub(crate) name: String,
     pub(crate) arguments: Vec<(Option<String>, Expression)>,
     pub(crate) keys: Vec<Expression>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Operator {
+pub(crate) enum ArithmeticOperator {
     Add,
     Subtract,
     Multiply,
@@ -71,7 +71,7 @@ pub(crate) enum Operator {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Comparison {
+pub(crate) enum ComparisonOperator {
     Equal,
     NotEqual,
     Less,
@@ -92,7 +92,7 @@ pub(crate) mod binding {
     pub(crate) const VALUE: u8 = 8;
 }
 
-impl Operator {
+impl ArithmeticOperator {
     pub(crate) const fn binding(self) -> u8 {
         match self {
             Self::Add | Self::Subtract => binding::SUM,
@@ -110,7 +110,7 @@ impl Operator {
     }
 }
 
-impl Comparison {
+impl ComparisonOperator {
     const fn sign(self) -> &'static str {
         match self {
             Self::Equal => "==",

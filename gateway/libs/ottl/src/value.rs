@@ -27,7 +27,7 @@ pub(crate) enum Value<'v> {
     /// A duration in nanoseconds.
     Duration(i64),
     /// A trace, span or profile ID.
-    Id(Id),
+    Id(IdKind),
     /// Opaque encoded messages that can only be counted and assigned.
     Messages(&'static str, Vec<Cow<'v, [u8]>>),
 }
@@ -44,13 +44,13 @@ pub(crate) struct Time {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Id {
+pub(crate) enum IdKind {
     Trace([u8; 16]),
     Span([u8; 8]),
     Profile([u8; 16]),
 }
 
-impl Id {
+impl IdKind {
     pub(crate) fn bytes(&self) -> &[u8] {
         match self {
             Self::Trace(bytes) | Self::Profile(bytes) => bytes,
@@ -136,9 +136,9 @@ impl<'v> Value<'v> {
             Self::Map(_) => "pcommon.Map",
             Self::Time(_) => "time.Time",
             Self::Duration(_) => "time.Duration",
-            Self::Id(Id::Trace(_)) => "pcommon.TraceID",
-            Self::Id(Id::Span(_)) => "pcommon.SpanID",
-            Self::Id(Id::Profile(_)) => "pprofile.ProfileID",
+            Self::Id(IdKind::Trace(_)) => "pcommon.TraceID",
+            Self::Id(IdKind::Span(_)) => "pcommon.SpanID",
+            Self::Id(IdKind::Profile(_)) => "pprofile.ProfileID",
             Self::Messages(name, _) => name,
         }
     }

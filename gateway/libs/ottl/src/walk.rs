@@ -6,8 +6,8 @@ use protos::{Fields, MetricKind, Signal, write};
 
 use crate::EvalError;
 use crate::context::{Client, Context, Frame, Level, data_of};
-use crate::output::Output;
-use crate::record::Record;
+use crate::output::OutputWriter;
+use crate::record::EncodedRecord;
 use crate::value::{LINEAR_SEARCH_MAX, Map};
 
 pub(crate) trait Visitor {
@@ -36,7 +36,7 @@ const ADDABLE_PER_METRIC: usize = 16;
 
 /// The result of visiting a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
+enum VisitOutcome {
     Same,
     Changed,
     Gone,
@@ -44,7 +44,7 @@ enum Outcome {
 
 /// How the resource or scope message of an entry is encoded.
 #[derive(Clone, Copy, Debug)]
-enum Identity<'a> {
+enum EntryEncoding<'a> {
     Absent,
     /// As this single field.
     Whole(&'a [u8]),
@@ -52,9 +52,9 @@ enum Identity<'a> {
     Parts,
 }
 
-struct Walk<'a, 'v> {
+struct RequestWalker<'a, 'v> {
     signal: Signal,
-    output: Output<'a>,
+    output: OutputWriter<'a>,
     context: Context<'a>,
     visitor: &'v mut dyn Visitor,
 }
@@ -67,9 +67,9 @@ pub(crate) fn walk<'a>(
     client: &'a Client,
     visitor: &mut dyn Visitor,
 ) -> Result<Option<Vec<u8>>, EvalError> {
-    let mut walk = Walk {
+    let mut walk = RequestWalker {
         signal,
-        output: Output::new(body),
+        output: OutputWriter::new(body),
         context: Context::new(client),
         visitor,
     };
@@ -78,7 +78,7 @@ pub(crate) fn walk<'a>(
         match field.value.bytes() {
             Some(content) if field.number == RESOURCES => {
                 let outcome = walk.group(Level::Resource, field.raw, content)?;
-                is_changed |= outcome != Outcome::Same;
+                is_changed |= outcome != VisitOutcome::Same;
             }
             _ => walk.output.keep(field.raw),
         }
@@ -86,7 +86,7 @@ pub(crate) fn walk<'a>(
     Ok(is_changed.then(|| walk.output.finish()))
 }
 
-impl<'a> Walk<'a, '_> {
+impl<'a> RequestWalker<'a, '_> {
     fn visit(&mut self, level: Level) -> Result<bool, EvalError> {
         if !self.visitor.wants(level) {
             return Ok(true);
@@ -96,7 +96,12 @@ impl<'a> Walk<'a, '_> {
     }
 
     /// Visits a resource and its scopes, or a scope and its items.
-    fn group(&mut self, level: Level, raw: &[u8], content: &'a [u8]) -> Result<Outcome, EvalError> {
+    fn group(
+        &mut self,
+        level: Level,
+        raw: &[u8],
+        content: &'a [u8],
+    ) -> Result<VisitOutcome, EvalError> {
         let is_resource = level == Level::Resource;
         let (number, entry, inner) = if is_resource {
             (RESOURCES, Frame::ResourceEntry, Frame::Resource)
@@ -105,14 +110,14 @@ impl<'a> Walk<'a, '_> {
         };
         let identity = self.enter(content, entry, inner);
         if !self.visit(level)? {
-            return Ok(Outcome::Gone);
+            return Ok(VisitOutcome::Gone);
         }
         let wants = |level: &Level| self.visitor.wants(*level);
         let goes_on = Level::ALL.iter().filter(|below| **below > level).any(wants);
         self.output.open(number, content.len());
         match (identity, self.context.frame(inner)) {
-            (Identity::Absent, inner) if !inner.is_changed() => {}
-            (Identity::Whole(raw), inner) if !inner.is_changed() => self.output.keep(raw),
+            (EntryEncoding::Absent, inner) if !inner.is_changed() => {}
+            (EntryEncoding::Whole(raw), inner) if !inner.is_changed() => self.output.keep(raw),
             (_, inner) => self
                 .output
                 .add(|out| write::bytes(out, IDENTITY, &inner.encoded())),
@@ -125,14 +130,14 @@ impl<'a> Walk<'a, '_> {
             };
             let outcome = if !goes_on {
                 self.output.keep(field.raw);
-                Outcome::Same
+                VisitOutcome::Same
             } else if is_resource {
                 self.group(Level::Scope, field.raw, part)?
             } else {
                 self.item(Some(field.raw), Cow::Borrowed(part))?
             };
-            is_changed |= outcome != Outcome::Same;
-            left += usize::from(outcome != Outcome::Gone);
+            is_changed |= outcome != VisitOutcome::Same;
+            left += usize::from(outcome != VisitOutcome::Gone);
         }
         while let Some(metric) = self.context.added.pop_front() {
             self.item(None, Cow::Owned(metric))?;
@@ -140,13 +145,13 @@ impl<'a> Walk<'a, '_> {
         }
         if self.visitor.drops() && left == 0 {
             self.output.abandon();
-            return Ok(Outcome::Gone);
+            return Ok(VisitOutcome::Gone);
         }
         let (entry, inner) = (self.context.frame(entry), self.context.frame(inner));
         if !is_changed && !entry.is_changed() && !inner.is_changed() {
             self.output.abandon();
             self.output.keep(raw);
-            return Ok(Outcome::Same);
+            return Ok(VisitOutcome::Same);
         }
         if entry.is_changed() {
             self.output.add(|out| entry.encode(out, |_| true))
@@ -160,24 +165,24 @@ impl<'a> Walk<'a, '_> {
             first
         });
         self.output.close(first.as_deref());
-        Ok(Outcome::Changed)
+        Ok(VisitOutcome::Changed)
     }
 
     /// Loads a resource or scope entry into the context.
-    fn enter(&mut self, content: &'a [u8], entry: Frame, inner: Frame) -> Identity<'a> {
-        let mut found = Identity::Absent;
+    fn enter(&mut self, content: &'a [u8], entry: Frame, inner: Frame) -> EntryEncoding<'a> {
+        let mut found = EntryEncoding::Absent;
         let mut identity = Cow::default();
-        *self.context.frame_mut(entry) = Record::frame(content, |field| {
+        *self.context.frame_mut(entry) = EncodedRecord::frame(content, |field| {
             if field.number == IDENTITY
                 && let Some(bytes) = field.value.bytes()
             {
                 // Protobuf merges repeated occurrences of a message field.
                 found = match found {
-                    Identity::Absent => Identity::Whole(field.raw),
-                    _ => Identity::Parts,
+                    EntryEncoding::Absent => EntryEncoding::Whole(field.raw),
+                    _ => EntryEncoding::Parts,
                 };
                 match found {
-                    Identity::Whole(_) => identity = Cow::Borrowed(bytes),
+                    EntryEncoding::Whole(_) => identity = Cow::Borrowed(bytes),
                     _ => identity.to_mut().extend_from_slice(bytes),
                 }
             }
@@ -189,7 +194,11 @@ impl<'a> Walk<'a, '_> {
     }
 
     /// Visits a log record, span or metric. `raw` is `None` for a metric that a statement added.
-    fn item(&mut self, raw: Option<&[u8]>, content: Cow<'a, [u8]>) -> Result<Outcome, EvalError> {
+    fn item(
+        &mut self,
+        raw: Option<&[u8]>,
+        content: Cow<'a, [u8]>,
+    ) -> Result<VisitOutcome, EvalError> {
         let level = match self.signal {
             Signal::Logs => Level::Log,
             Signal::Traces => Level::Span,
@@ -210,7 +219,7 @@ impl<'a> Walk<'a, '_> {
                 _ => true,
             };
         if !stays {
-            return Ok(Outcome::Gone);
+            return Ok(VisitOutcome::Gone);
         }
         let context = &self.context;
         let item = context.frame(Frame::Item);
@@ -219,7 +228,7 @@ impl<'a> Walk<'a, '_> {
         match raw {
             Some(raw) if !is_changed => {
                 self.output.keep(raw);
-                return Ok(Outcome::Same);
+                return Ok(VisitOutcome::Same);
             }
             _ if level == Level::Metric => self.output.add(|out| {
                 let mut metric = Vec::new();
@@ -232,7 +241,7 @@ impl<'a> Walk<'a, '_> {
                 item.encode(out, |_| true);
             }),
         }
-        Ok(Outcome::Changed)
+        Ok(VisitOutcome::Changed)
     }
 
     /// Visits the events of the current span. The span is kept even if all events are dropped.

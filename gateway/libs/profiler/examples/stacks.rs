@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, env, io, thread::sleep, time::Duration};
 
-use profiler::{Demangle, Frame, Origin, Profiler};
+use profiler::{Demangle, FrameOrigin, Profiler, StackFrame};
 
 /// Samples per second.
 const RATE: u32 = 97;
@@ -40,11 +40,11 @@ fn main() -> io::Result<()> {
     Ok(())
 }
 
-fn name(frame: &Frame) -> String {
+fn name(frame: &StackFrame) -> String {
     match (&frame.function, &frame.origin) {
         (Some(name), _) => Demangle::Simplified.name(name),
-        (None, Origin::Binary(binary)) => format!("[{}+{:#x}]", binary.path, frame.address),
-        (None, Origin::Kernel) => "[kernel]".to_owned(),
-        (None, Origin::Unknown) => "[unknown]".to_owned(),
+        (None, FrameOrigin::Binary(binary)) => format!("[{}+{:#x}]", binary.path, frame.address),
+        (None, FrameOrigin::Kernel) => "[kernel]".to_owned(),
+        (None, FrameOrigin::Unknown) => "[unknown]".to_owned(),
     }
 }

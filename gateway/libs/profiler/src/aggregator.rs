@@ -7,13 +7,13 @@ use std::{
 };
 
 use crate::{
-    Frame, Origin, Profile, Snapshot, Stack,
-    binaries::Binaries,
-    kernel::Kernel,
+    FrameOrigin, ProcessProfile, Snapshot, StackFrame, StackTrace,
+    binaries::BinaryCache,
+    kernel::KernelSymbols,
     perf_map,
-    process::{self, Code, Mapping},
-    record::{Record, Sample},
-    unwind::{self, Unwinding},
+    process::{self, MappingSource, MemoryMapping},
+    record::{PerfRecord, PerfSample},
+    unwind::{self, UnwindState},
 };
 
 /// Maximum number of distinct stacks between collections, enough for 30 seconds on a large host.
@@ -30,13 +30,13 @@ const IDLE_MAX: u32 = 20;
 const OUTSIDE: u32 = 0;
 
 /// The aggregated samples.
-pub(crate) struct Aggregator {
+pub(crate) struct SampleAggregator {
     with_threads: bool,
-    processes: HashMap<u32, Process>,
-    binaries: Binaries,
-    kernel: Kernel,
-    unwinding: Unwinding,
-    places: Locations,
+    processes: HashMap<u32, ProcessState>,
+    binaries: BinaryCache,
+    kernel: KernelSymbols,
+    unwinding: UnwindState,
+    places: LocationTable,
     /// Exited processes, for which another CPU's buffer may still hold samples.
     exited: Vec<u32>,
     /// The stacks of exited processes.
@@ -46,10 +46,10 @@ pub(crate) struct Aggregator {
     outside: u64,
 }
 
-struct Process {
+struct ProcessState {
     container: Option<Arc<str>>,
     /// The executable mappings, read on first use.
-    mappings: Option<Vec<Mapping>>,
+    mappings: Option<Vec<MemoryMapping>>,
     rescans_left: u32,
     threads: HashMap<u32, Option<Arc<str>>>,
     stacks: Stacks,
@@ -66,13 +66,13 @@ struct ProcessStacks {
 
 /// Interned code locations, each of which occurs in many stacks.
 #[derive(Default)]
-struct Locations {
-    numbers: HashMap<Location, u32>,
-    list: Vec<Location>,
+struct LocationTable {
+    numbers: HashMap<CodeLocation, u32>,
+    list: Vec<CodeLocation>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Location {
+enum CodeLocation {
     Kernel(u64),
     Binary(u32, u64),
     /// JIT-compiled code of this process.
@@ -80,15 +80,15 @@ enum Location {
     Unknown,
 }
 
-impl Aggregator {
+impl SampleAggregator {
     pub(crate) fn new(with_threads: bool) -> Self {
         Self {
             with_threads,
             processes: HashMap::new(),
-            binaries: Binaries::default(),
-            kernel: Kernel::default(),
-            unwinding: Unwinding::new(),
-            places: Locations::default(),
+            binaries: BinaryCache::default(),
+            kernel: KernelSymbols::default(),
+            unwinding: UnwindState::new(),
+            places: LocationTable::default(),
             exited: Vec::new(),
             ended: Vec::new(),
             stacks: 0,
@@ -100,15 +100,15 @@ impl Aggregator {
     /// Processes one record.
     pub(crate) fn add(
         &mut self,
-        record: Record<'_>,
+        record: PerfRecord<'_>,
         is_wanted: impl Fn(u32, Option<&str>) -> bool,
     ) {
         match record {
-            Record::Sample(sample) => self.sample(&sample, is_wanted),
-            Record::Lost(count) => self.lost += count,
-            Record::Renamed { pid, by_exec, .. } if by_exec => self.end(pid),
-            Record::Exited { pid, tid } if pid == tid => self.exited.push(pid),
-            Record::Renamed { pid, tid, .. } | Record::Exited { pid, tid } => {
+            PerfRecord::Sample(sample) => self.sample(&sample, is_wanted),
+            PerfRecord::Lost(count) => self.lost += count,
+            PerfRecord::Renamed { pid, by_exec, .. } if by_exec => self.end(pid),
+            PerfRecord::Exited { pid, tid } if pid == tid => self.exited.push(pid),
+            PerfRecord::Renamed { pid, tid, .. } | PerfRecord::Exited { pid, tid } => {
                 if let Some(process) = self.processes.get_mut(&pid) {
                     process.threads.remove(&tid);
                 }
@@ -135,7 +135,7 @@ impl Aggregator {
         }
     }
 
-    fn sample(&mut self, sample: &Sample<'_>, is_wanted: impl Fn(u32, Option<&str>) -> bool) {
+    fn sample(&mut self, sample: &PerfSample<'_>, is_wanted: impl Fn(u32, Option<&str>) -> bool) {
         let pid = sample.pid;
         match pid {
             OUTSIDE => return self.outside += 1,
@@ -144,7 +144,7 @@ impl Aggregator {
             _ => {}
         }
         let process = self.processes.entry(pid);
-        let process = process.or_insert_with(|| Process::new(pid));
+        let process = process.or_insert_with(|| ProcessState::new(pid));
         process.idle = 0;
         if !is_wanted(pid, process.container.as_deref()) {
             return;
@@ -169,18 +169,18 @@ impl Aggregator {
     }
 
     /// Returns the location indexes of a stack, innermost first.
-    fn frames(&mut self, sample: &Sample<'_>) -> Arc<[u32]> {
+    fn frames(&mut self, sample: &PerfSample<'_>) -> Arc<[u32]> {
         let in_process = self.addresses(sample);
         let kernel = sample
             .kernel
             .iter()
-            .map(|address| Location::Kernel(*address));
+            .map(|address| CodeLocation::Kernel(*address));
         let mut frames: Vec<u32> = kernel.map(|place| self.places.number(place)).collect();
         for (depth, address) in in_process.into_iter().enumerate() {
             // A return address points past the call, which may be its function's last instruction.
             let address = address - u64::from(depth > 0);
             let place = self.place(sample.pid, address);
-            if place == Location::Unknown && depth > 0 {
+            if place == CodeLocation::Unknown && depth > 0 {
                 break;
             }
             frames.push(self.places.number(place));
@@ -189,7 +189,7 @@ impl Aggregator {
     }
 
     /// Unwinds the user stack, loading mappings and binaries as needed.
-    fn addresses(&mut self, sample: &Sample<'_>) -> Vec<u64> {
+    fn addresses(&mut self, sample: &PerfSample<'_>) -> Vec<u64> {
         loop {
             let unknown = Cell::new(None);
             let process = self.processes.get(&sample.pid);
@@ -198,13 +198,13 @@ impl Aggregator {
             let code = |address: u64| {
                 let mapping = find(mappings.unwrap_or_default(), address);
                 match mapping.map(|mapping| (mapping, &mapping.code)) {
-                    Some((_, Code::Generated)) => Some(unwind::Code::Other),
-                    Some((mapping, Code::Binary(number))) => {
+                    Some((_, MappingSource::Generated)) => Some(unwind::CodeRegion::Other),
+                    Some((mapping, MappingSource::Binary(number))) => {
                         let offset = address - mapping.start + mapping.offset;
                         let inside = binaries.address(*number, offset);
                         let unwinder = binaries.unwinder(*number);
-                        Some(unwinder.map_or(unwind::Code::Other, |unwinder| {
-                            unwind::Code::Binary(unwinder, inside)
+                        Some(unwinder.map_or(unwind::CodeRegion::Other, |unwinder| {
+                            unwind::CodeRegion::Binary(unwinder, inside)
                         }))
                     }
                     Some(_) | None => {
@@ -253,27 +253,27 @@ impl Aggregator {
         }
     }
 
-    fn place(&mut self, pid: u32, address: u64) -> Location {
+    fn place(&mut self, pid: u32, address: u64) -> CodeLocation {
         let process = self.processes.get(&pid);
         let mappings = process.and_then(|process| process.mappings.as_deref());
         let Some(mapping) = find(mappings.unwrap_or_default(), address) else {
-            return Location::Unknown;
+            return CodeLocation::Unknown;
         };
         match mapping.code {
-            Code::Binary(number) => {
+            MappingSource::Binary(number) => {
                 let offset = address - mapping.start + mapping.offset;
                 let inside = self.binaries.address(number, offset);
                 self.binaries
                     .pin_for_symbolization(number, inside, pid, mapping);
-                Location::Binary(number, inside)
+                CodeLocation::Binary(number, inside)
             }
-            Code::Generated => Location::Generated(pid, address),
+            MappingSource::Generated => CodeLocation::Generated(pid, address),
             // Reached only through frame pointers, so it has not been loaded yet.
-            Code::File(_) | Code::Vdso => {
+            MappingSource::File(_) | MappingSource::Vdso => {
                 if self.load_mapping(pid, address) {
                     self.place(pid, address)
                 } else {
-                    Location::Unknown
+                    CodeLocation::Unknown
                 }
             }
         }
@@ -282,7 +282,8 @@ impl Aggregator {
     /// Symbolizes and returns the stacks sampled since the last call.
     pub(crate) fn take(&mut self) -> Snapshot {
         let frames = self.name();
-        let mut profiles: Vec<Profile> = self.ended.drain(..).map(ProcessStacks::take).collect();
+        let mut profiles: Vec<ProcessProfile> =
+            self.ended.drain(..).map(ProcessStacks::take).collect();
         self.processes.retain(|pid, process| {
             process.rescans_left = RESCANS_MAX;
             process.idle += 1;
@@ -301,7 +302,7 @@ impl Aggregator {
         let used: HashSet<u32> = mappings
             .flatten()
             .filter_map(|mapping| match mapping.code {
-                Code::Binary(number) => Some(number),
+                MappingSource::Binary(number) => Some(number),
                 _ => None,
             })
             .collect();
@@ -316,18 +317,18 @@ impl Aggregator {
     }
 
     /// Symbolizes all locations.
-    fn name(&mut self) -> Vec<Frame> {
+    fn name(&mut self) -> Vec<StackFrame> {
         let places = std::mem::take(&mut self.places).list;
         let (mut in_binaries, mut generated) = (Vec::new(), HashMap::<u32, Vec<u64>>::new());
         let mut is_kernel = false;
         for place in &places {
             match *place {
-                Location::Kernel(_) => is_kernel = true,
-                Location::Binary(number, address) => in_binaries.push((number, address)),
-                Location::Generated(pid, address) => {
+                CodeLocation::Kernel(_) => is_kernel = true,
+                CodeLocation::Binary(number, address) => in_binaries.push((number, address)),
+                CodeLocation::Generated(pid, address) => {
                     generated.entry(pid).or_default().push(address)
                 }
-                Location::Unknown => {}
+                CodeLocation::Unknown => {}
             }
         }
         if is_kernel {
@@ -341,36 +342,36 @@ impl Aggregator {
                 (pid, perf_map::find(pid, &addresses))
             })
             .collect();
-        let frame = |place: Location| match place {
-            Location::Kernel(address) => Frame {
+        let frame = |place: CodeLocation| match place {
+            CodeLocation::Kernel(address) => StackFrame {
                 address,
                 function: self.kernel.name(address),
-                origin: Origin::Kernel,
+                origin: FrameOrigin::Kernel,
             },
-            Location::Binary(number, address) => {
+            CodeLocation::Binary(number, address) => {
                 let (binary, function) = self.binaries.get(number, address).unzip();
-                Frame {
+                StackFrame {
                     address,
                     function: function.flatten(),
-                    origin: binary.map_or(Origin::Unknown, Origin::Binary),
+                    origin: binary.map_or(FrameOrigin::Unknown, FrameOrigin::Binary),
                 }
             }
-            Location::Generated(pid, address) => Frame {
+            CodeLocation::Generated(pid, address) => StackFrame {
                 address,
                 function: generated[&pid].get(&address).cloned(),
-                origin: Origin::Unknown,
+                origin: FrameOrigin::Unknown,
             },
-            Location::Unknown => Frame {
+            CodeLocation::Unknown => StackFrame {
                 address: 0,
                 function: None,
-                origin: Origin::Unknown,
+                origin: FrameOrigin::Unknown,
             },
         };
         places.into_iter().map(frame).collect()
     }
 }
 
-impl Process {
+impl ProcessState {
     fn new(pid: u32) -> Self {
         Self {
             container: process::container(pid),
@@ -389,23 +390,23 @@ impl Process {
     }
 }
 
-impl Mapping {
+impl MemoryMapping {
     /// Whether both map the same range of the same file.
     fn is_same(&self, other: &Self) -> bool {
         let place = |mapping: &Self| (mapping.start, mapping.end, mapping.offset);
-        place(self) == place(other) && other.code != Code::Generated
+        place(self) == place(other) && other.code != MappingSource::Generated
     }
 }
 
 impl ProcessStacks {
-    fn take(self) -> Profile {
+    fn take(self) -> ProcessProfile {
         let stacks = self.stacks.into_iter();
-        let stacks = stacks.map(|((frames, thread), samples)| Stack {
+        let stacks = stacks.map(|((frames, thread), samples)| StackTrace {
             frames,
             thread,
             samples,
         });
-        Profile {
+        ProcessProfile {
             pid: self.pid,
             container: self.container,
             stacks: stacks.collect(),
@@ -413,8 +414,8 @@ impl ProcessStacks {
     }
 }
 
-impl Locations {
-    fn number(&mut self, place: Location) -> u32 {
+impl LocationTable {
+    fn number(&mut self, place: CodeLocation) -> u32 {
         *self.numbers.entry(place).or_insert_with(|| {
             self.list.push(place);
             self.list.len() as u32 - 1
@@ -423,7 +424,7 @@ impl Locations {
 }
 
 /// Returns the mapping that contains `address`.
-fn find(mappings: &[Mapping], address: u64) -> Option<&Mapping> {
+fn find(mappings: &[MemoryMapping], address: u64) -> Option<&MemoryMapping> {
     let at = mappings.partition_point(|mapping| mapping.end <= address);
     mappings.get(at).filter(|mapping| mapping.start <= address)
 }

@@ -12,9 +12,9 @@ use std::{
 use framehop::{ExplicitModuleSectionInfo, Module, Unwinder as _};
 
 use crate::{
-    elf::{Elf, Section, Segment, Source},
+    elf::{ElfFile, ElfSection, ElfSegment, ElfSource},
     go, process,
-    process::{Code, Mapping},
+    process::{MappingSource, MemoryMapping},
     symbols,
     unwind::Unwinder,
 };
@@ -34,7 +34,7 @@ const OPEN_MAX: usize = 256;
 
 /// An executable or shared library.
 #[derive(Debug)]
-pub struct Binary {
+pub struct BinaryImage {
     /// The path as the process sees it.
     pub path: Arc<str>,
     /// The GNU build ID, or empty if there is none.
@@ -49,20 +49,20 @@ pub struct Binary {
 
 /// The cached data of one binary.
 struct CachedBinary {
-    about: Arc<Binary>,
-    segments: Vec<Segment>,
+    about: Arc<BinaryImage>,
+    segments: Vec<ElfSegment>,
     unwinder: Option<Unwinder>,
     unwinding_bytes: u64,
     /// The end address and optional name of each function, by start address.
     functions: BTreeMap<u64, (u64, Option<Arc<str>>)>,
     /// The open file and a process that maps it, held while addresses await symbolization.
-    open: Option<(Elf, u32)>,
+    open: Option<(ElfFile, u32)>,
 }
 
 /// Identifies a binary by build ID, falling back to inode and modification time, and then to its
 /// path.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Key {
+enum BinaryKey {
     Build(Arc<str>, u64),
     File(u64, u64, i64, i64),
     Path(Arc<str>),
@@ -70,47 +70,47 @@ enum Key {
 
 /// The cache of all binaries.
 #[derive(Default)]
-pub(crate) struct Binaries {
-    numbers: HashMap<Key, u32>,
+pub(crate) struct BinaryCache {
+    numbers: HashMap<BinaryKey, u32>,
     known: HashMap<u32, CachedBinary>,
     next: u32,
     unwinding_bytes: u64,
     open: usize,
 }
 
-impl Binaries {
+impl BinaryCache {
     /// Identifies the binary behind a mapping, loading it if necessary.
-    pub(crate) fn identify(&mut self, pid: u32, mapping: &Mapping) -> Code {
+    pub(crate) fn identify(&mut self, pid: u32, mapping: &MemoryMapping) -> MappingSource {
         let path: Arc<str> = match &mapping.code {
-            Code::File(path) => path.clone(),
-            Code::Vdso => VDSO.into(),
+            MappingSource::File(path) => path.clone(),
+            MappingSource::Vdso => VDSO.into(),
             known => return known.clone(),
         };
         let Ok(source) = open(pid, mapping, &path) else {
-            let key = Key::Path(path.clone());
-            return Code::Binary(self.number(key, |_| CachedBinary::unreadable(path)));
+            let key = BinaryKey::Path(path.clone());
+            return MappingSource::Binary(self.number(key, |_| CachedBinary::unreadable(path)));
         };
         let about = source.metadata();
-        let Some(elf) = Elf::open(source) else {
+        let Some(elf) = ElfFile::open(source) else {
             // A file-backed mapping that is not ELF holds JIT-compiled code.
-            return Code::Generated;
+            return MappingSource::Generated;
         };
         let build_id: Arc<str> = elf.build_id().unwrap_or_default().into();
         let key = match about {
-            _ if mapping.code == Code::Vdso => Key::Path(path.clone()),
+            _ if mapping.code == MappingSource::Vdso => BinaryKey::Path(path.clone()),
             Ok(about) if build_id.is_empty() => {
                 let (time, rest) = (about.mtime(), about.mtime_nsec());
-                Key::File(about.dev(), about.ino(), time, rest)
+                BinaryKey::File(about.dev(), about.ino(), time, rest)
             }
-            Ok(about) => Key::Build(build_id.clone(), about.len()),
-            Err(_) => Key::Path(path.clone()),
+            Ok(about) => BinaryKey::Build(build_id.clone(), about.len()),
+            Err(_) => BinaryKey::Path(path.clone()),
         };
         let number = self.number(key, |room| CachedBinary::read(path, build_id, &elf, room));
         self.keep_open(number, elf, pid);
-        Code::Binary(number)
+        MappingSource::Binary(number)
     }
 
-    fn number(&mut self, key: Key, make: impl FnOnce(u64) -> CachedBinary) -> u32 {
+    fn number(&mut self, key: BinaryKey, make: impl FnOnce(u64) -> CachedBinary) -> u32 {
         if let Some(number) = self.numbers.get(&key) {
             return *number;
         }
@@ -123,7 +123,7 @@ impl Binaries {
         number
     }
 
-    fn keep_open(&mut self, number: u32, elf: Elf, pid: u32) {
+    fn keep_open(&mut self, number: u32, elf: ElfFile, pid: u32) {
         if let Some(known) = self.known.get_mut(&number)
             && known.open.is_none()
             && self.open < OPEN_MAX
@@ -158,7 +158,7 @@ impl Binaries {
         number: u32,
         address: u64,
         pid: u32,
-        mapping: &Mapping,
+        mapping: &MemoryMapping,
     ) {
         let Some(known) = self.known.get(&number) else {
             return;
@@ -168,7 +168,7 @@ impl Binaries {
             return;
         }
         let source = open(pid, mapping, &known.about.path);
-        if let Some(elf) = source.ok().and_then(Elf::open) {
+        if let Some(elf) = source.ok().and_then(ElfFile::open) {
             self.keep_open(number, elf, pid);
         }
     }
@@ -189,7 +189,11 @@ impl Binaries {
     }
 
     /// Returns the binary and the name of the function at `address`.
-    pub(crate) fn get(&self, number: u32, address: u64) -> Option<(Arc<Binary>, Option<Arc<str>>)> {
+    pub(crate) fn get(
+        &self,
+        number: u32,
+        address: u64,
+    ) -> Option<(Arc<BinaryImage>, Option<Arc<str>>)> {
         let known = self.known.get(&number)?;
         let name = known.function(address).cloned().flatten();
         Some((known.about.clone(), name))
@@ -206,7 +210,7 @@ impl Binaries {
 
 impl CachedBinary {
     fn unreadable(path: Arc<str>) -> Self {
-        let about = Binary {
+        let about = BinaryImage {
             path,
             build_id: "".into(),
             start: 0,
@@ -223,9 +227,9 @@ impl CachedBinary {
         }
     }
 
-    fn read(path: Arc<str>, build_id: Arc<str>, elf: &Elf, room: u64) -> Self {
+    fn read(path: Arc<str>, build_id: Arc<str>, elf: &ElfFile, room: u64) -> Self {
         let code = elf.segments.first();
-        let about = Binary {
+        let about = BinaryImage {
             path,
             build_id,
             start: code.map_or(0, |code| code.address),
@@ -278,7 +282,7 @@ impl CachedBinary {
             .collect()
     }
 
-    fn add(&mut self, functions: Vec<symbols::Function>) {
+    fn add(&mut self, functions: Vec<symbols::FunctionSymbol>) {
         for function in functions {
             let name = (!function.name.is_empty()).then(|| function.name.into());
             self.functions.insert(function.start, (function.end, name));
@@ -287,20 +291,22 @@ impl CachedBinary {
 }
 
 /// Opens the file behind a mapping.
-fn open(pid: u32, mapping: &Mapping, path: &str) -> io::Result<Source> {
+fn open(pid: u32, mapping: &MemoryMapping, path: &str) -> io::Result<ElfSource> {
     if path != VDSO {
         let file = process::open_code(pid, mapping, path)?;
-        return Ok(Source::new(file, 0));
+        return Ok(ElfSource::new(file, 0));
     }
     // The vDSO is the same in every process, so read our own.
     let own = process::mappings(std::process::id());
-    let vdso = own.iter().find(|mapping| mapping.code == Code::Vdso);
+    let vdso = own
+        .iter()
+        .find(|mapping| mapping.code == MappingSource::Vdso);
     let vdso = vdso.ok_or(io::ErrorKind::NotFound)?;
-    Ok(Source::new(File::open("/proc/self/mem")?, vdso.start))
+    Ok(ElfSource::new(File::open("/proc/self/mem")?, vdso.start))
 }
 
 /// Loads a binary's unwind tables and returns their size, unless that exceeds `room`.
-fn unwinder(elf: &Elf, room: u64) -> Option<(Unwinder, u64)> {
+fn unwinder(elf: &ElfFile, room: u64) -> Option<(Unwinder, u64)> {
     // Go code always has frame pointers, and its `.eh_frame` covers only C code.
     if go::table(elf).is_some() {
         return None;
@@ -313,8 +319,9 @@ fn unwinder(elf: &Elf, room: u64) -> Option<(Unwinder, u64)> {
     if bytes > room {
         return None;
     }
-    let range = |section: &Section| section.address..section.address.saturating_add(section.bytes);
-    let read = |section: &Section| {
+    let range =
+        |section: &ElfSection| section.address..section.address.saturating_add(section.bytes);
+    let read = |section: &ElfSection| {
         elf.source()
             .read(section.offset, section.bytes as usize)
             .ok()
@@ -341,7 +348,7 @@ fn unwinder(elf: &Elf, room: u64) -> Option<(Unwinder, u64)> {
 }
 
 /// Finds the separate debug file of a stripped binary in the standard locations.
-fn debug_file(elf: &Elf, about: &Binary, pid: u32) -> Option<Elf> {
+fn debug_file(elf: &ElfFile, about: &BinaryImage, pid: u32) -> Option<ElfFile> {
     const DEBUG_DIRECTORY: &str = "/usr/lib/debug";
     let by_id = about.build_id.split_at_checked(2);
     let by_id =
@@ -361,5 +368,5 @@ fn debug_file(elf: &Elf, about: &Binary, pid: u32) -> Option<Elf> {
     places
         .filter(|place| **place != *about.path)
         .filter_map(|place| process::open(pid, &place).ok())
-        .find_map(|file| Elf::open(Source::new(file, 0)))
+        .find_map(|file| ElfFile::open(ElfSource::new(file, 0)))
 }

@@ -24,7 +24,7 @@ const LOADED: u32 = 1;
 
 /// A file that contains an ELF image.
 #[derive(Debug)]
-pub(crate) struct Source {
+pub(crate) struct ElfSource {
     file: File,
     /// The offset of the image within the file.
     base: u64,
@@ -32,16 +32,16 @@ pub(crate) struct Source {
 
 /// A 64-bit little-endian ELF file.
 #[derive(Debug)]
-pub(crate) struct Elf {
-    source: Source,
-    sections: Vec<Section>,
+pub(crate) struct ElfFile {
+    source: ElfSource,
+    sections: Vec<ElfSection>,
     /// The executable segments.
-    pub(crate) segments: Vec<Segment>,
+    pub(crate) segments: Vec<ElfSegment>,
 }
 
 /// A section header.
 #[derive(Clone, Debug)]
-pub(crate) struct Section {
+pub(crate) struct ElfSection {
     name: Vec<u8>,
     kind: u32,
     /// The virtual address.
@@ -54,14 +54,14 @@ pub(crate) struct Section {
 
 /// A loadable segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Segment {
+pub(crate) struct ElfSegment {
     pub(crate) address: u64,
     pub(crate) offset: u64,
     pub(crate) bytes: u64,
 }
 
 #[cfg(test)]
-impl Section {
+impl ElfSection {
     /// Creates a symbol table of this size at the start of a file.
     pub(crate) fn alone(bytes: u64) -> Self {
         Self {
@@ -75,7 +75,7 @@ impl Section {
     }
 }
 
-impl Source {
+impl ElfSource {
     pub(crate) fn new(file: File, base: u64) -> Self {
         Self { file, base }
     }
@@ -115,9 +115,9 @@ impl Source {
     }
 }
 
-impl Elf {
+impl ElfFile {
     /// Reads the headers. Returns `None` if the file is not a supported ELF file.
-    pub(crate) fn open(source: Source) -> Option<Self> {
+    pub(crate) fn open(source: ElfSource) -> Option<Self> {
         let head = source.read(0, 64).ok()?;
         // 64-bit, little-endian.
         if !head.starts_with(b"\x7fELF\x02\x01") {
@@ -137,7 +137,7 @@ impl Elf {
         // An in-memory image may have no section headers.
         let sections = table(sections, number(58)?, number(60)?, 64).unwrap_or_default();
         let segments = segments.iter().filter_map(|entry| segment(entry)).collect();
-        let mut sections: Vec<(u32, Section)> =
+        let mut sections: Vec<(u32, ElfSection)> =
             sections.iter().filter_map(|entry| section(entry)).collect();
         if let Some((_, names)) = sections.get(usize::from(number(62)?)) {
             let names = names.offset;
@@ -154,22 +154,22 @@ impl Elf {
         })
     }
 
-    pub(crate) fn source(&self) -> &Source {
+    pub(crate) fn source(&self) -> &ElfSource {
         &self.source
     }
 
-    pub(crate) fn section(&self, name: &[u8]) -> Option<&Section> {
+    pub(crate) fn section(&self, name: &[u8]) -> Option<&ElfSection> {
         let mut sections = self.sections.iter();
         sections.find(|section| section.name == name && section.kind != EMPTY)
     }
 
     /// Returns the symbol tables, most complete first, each with the offset of its string table.
-    pub(crate) fn symbols(&self) -> impl Iterator<Item = (&Section, u64)> {
+    pub(crate) fn symbols(&self) -> impl Iterator<Item = (&ElfSection, u64)> {
         let tables = self.of_kind(SYMBOLS).chain(self.of_kind(DYNAMIC_SYMBOLS));
         tables.filter_map(|table| Some((table, self.sections.get(table.link)?.offset)))
     }
 
-    fn of_kind(&self, kind: u32) -> impl Iterator<Item = &Section> {
+    fn of_kind(&self, kind: u32) -> impl Iterator<Item = &ElfSection> {
         let sections = self.sections.iter();
         sections.filter(move |section| section.kind == kind)
     }
@@ -197,10 +197,10 @@ impl Elf {
     }
 }
 
-fn segment(entry: &[u8]) -> Option<Segment> {
+fn segment(entry: &[u8]) -> Option<ElfSegment> {
     const EXECUTABLE: u32 = 1;
     let is_code = u32_at(entry, 0)? == LOADED && u32_at(entry, 4)? & EXECUTABLE != 0;
-    is_code.then_some(Segment {
+    is_code.then_some(ElfSegment {
         offset: u64_at(entry, 8)?,
         address: u64_at(entry, 16)?,
         bytes: u64_at(entry, 32)?,
@@ -208,8 +208,8 @@ fn segment(entry: &[u8]) -> Option<Segment> {
 }
 
 /// Parses a section header and returns it with the offset of its name.
-fn section(entry: &[u8]) -> Option<(u32, Section)> {
-    let section = Section {
+fn section(entry: &[u8]) -> Option<(u32, ElfSection)> {
+    let section = ElfSection {
         name: Vec::new(),
         kind: u32_at(entry, 4)?,
         address: u64_at(entry, 16)?,
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn parses_the_test_executable() {
         let file = File::open(std::env::current_exe().unwrap()).unwrap();
-        let elf = Elf::open(Source::new(file, 0)).unwrap();
+        let elf = ElfFile::open(ElfSource::new(file, 0)).unwrap();
         assert!(elf.section(b".text").is_some_and(|text| text.bytes > 0));
         assert!(elf.section(b".eh_frame").is_some());
         assert_eq!(elf.segments.len(), 1);
@@ -254,7 +254,7 @@ mod tests {
         for bytes in [&b""[..], b"#!/bin/sh\n", &[0x7f; 200], b"\x7fELF\x02\x01"] {
             let mut file = tempfile();
             io::Write::write_all(&mut file, bytes).unwrap();
-            assert!(Elf::open(Source::new(file, 0)).is_none());
+            assert!(ElfFile::open(ElfSource::new(file, 0)).is_none());
         }
     }
 

@@ -3,8 +3,8 @@
 use std::io;
 
 use crate::{
-    elf::{Elf, Source, u32_at, u64_at},
-    symbols::Function,
+    elf::{ElfFile, ElfSource, u32_at, u64_at},
+    symbols::FunctionSymbol,
 };
 
 /// The table's magic numbers, named after the Go version that introduced them.
@@ -16,14 +16,14 @@ const GO_1_16: u32 = 0xffff_fffa;
 const FUNCTIONS_MAX: u64 = 4 << 20;
 
 /// Returns the file offset of the table, if there is one.
-pub(crate) fn table(elf: &Elf) -> Option<u64> {
+pub(crate) fn table(elf: &ElfFile) -> Option<u64> {
     let names = [&b".gopclntab"[..], b".data.rel.ro.gopclntab"];
     let section = names.into_iter().find_map(|name| elf.section(name))?;
     Some(section.offset)
 }
 
 /// The parsed table header.
-struct Head {
+struct PclntabHeader {
     /// The file offset of the function table.
     functions: u64,
     names: u64,
@@ -35,12 +35,12 @@ struct Head {
 }
 
 /// Returns the functions at the sorted `addresses`, or `None` if this is not a Go executable.
-pub(crate) fn find(elf: &Elf, addresses: &[u64]) -> Option<Vec<Function>> {
+pub(crate) fn find(elf: &ElfFile, addresses: &[u64]) -> Option<Vec<FunctionSymbol>> {
     let head = head(elf, table(elf)?)?;
     find_in(elf.source(), &head, addresses).ok()
 }
 
-fn head(elf: &Elf, table: u64) -> Option<Head> {
+fn head(elf: &ElfFile, table: u64) -> Option<PclntabHeader> {
     let bytes = elf.source().read(table, 72).ok()?;
     let word = |number: usize| u64_at(&bytes, 8 + 8 * number);
     let offset = |number: usize| table.checked_add(word(number)?);
@@ -50,14 +50,14 @@ fn head(elf: &Elf, table: u64) -> Option<Head> {
         return None;
     }
     match u32_at(&bytes, 0)? {
-        GO_1_18 | GO_1_20 => Some(Head {
+        GO_1_18 | GO_1_20 => Some(PclntabHeader {
             functions: offset(7)?,
             names: offset(3)?,
             count,
             base: base(elf, word(2)?)?,
             width: 4,
         }),
-        GO_1_16 => Some(Head {
+        GO_1_16 => Some(PclntabHeader {
             functions: offset(6)?,
             names: offset(2)?,
             count,
@@ -70,7 +70,7 @@ fn head(elf: &Elf, table: u64) -> Option<Head> {
 
 /// Returns the start address of the Go code. If the linker left it to be filled in at load time, it
 /// is the start of `.text`, unless C code comes first.
-fn base(elf: &Elf, said: u64) -> Option<u64> {
+fn base(elf: &ElfFile, said: u64) -> Option<u64> {
     match said {
         0 if elf.section(b".init").is_some() => None,
         0 => Some(elf.section(b".text")?.address),
@@ -78,7 +78,11 @@ fn base(elf: &Elf, said: u64) -> Option<u64> {
     }
 }
 
-fn find_in(source: &Source, head: &Head, addresses: &[u64]) -> io::Result<Vec<Function>> {
+fn find_in(
+    source: &ElfSource,
+    head: &PclntabHeader,
+    addresses: &[u64],
+) -> io::Result<Vec<FunctionSymbol>> {
     // Each entry has a start address and a descriptor offset. The end address of the code follows
     // the last entry.
     let entry = 2 * head.width;
@@ -88,7 +92,7 @@ fn find_in(source: &Source, head: &Head, addresses: &[u64]) -> io::Result<Vec<Fu
         _ => u64_at(&bytes, at),
     };
     let start = |index: usize| number(index * entry).map_or(u64::MAX, |at| at + head.base);
-    let mut found: Vec<Function> = Vec::new();
+    let mut found: Vec<FunctionSymbol> = Vec::new();
     for address in addresses {
         let (mut first, mut behind) = (0, head.count as usize);
         while first < behind {
@@ -109,7 +113,7 @@ fn find_in(source: &Source, head: &Head, addresses: &[u64]) -> io::Result<Vec<Fu
         let description = head.functions + number(index * entry + head.width).unwrap_or_default();
         let name = source.read(description + head.width as u64, 4)?;
         let name = u32_at(&name, 0).unwrap_or_default();
-        found.push(Function {
+        found.push(FunctionSymbol {
             start: begin,
             end,
             name: source.text(head.names + u64::from(name))?,

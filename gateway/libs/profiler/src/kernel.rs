@@ -15,14 +15,14 @@ const USES: u32 = 40;
 
 /// The kernel's symbols, stored compactly in one index and one string.
 #[derive(Debug, Default)]
-pub(crate) struct Kernel {
+pub(crate) struct KernelSymbols {
     /// Each function's start address and the end of its name in `names`, sorted by address.
     functions: Vec<(u64, u32)>,
     names: String,
     uses: u32,
 }
 
-impl Kernel {
+impl KernelSymbols {
     /// Reloads the list if that is due. Call before looking up names.
     pub(crate) fn refresh(&mut self) {
         if self.uses.is_multiple_of(USES)
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn finds_names_by_address() {
-        let mut kernel = Kernel::default();
+        let mut kernel = KernelSymbols::default();
         let list =
             "ffff2000 T second\nffff1000 t first\nffff1800 D data\nffff3000 t third\t[ext4]\n";
         kernel.load(list.as_bytes());
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn hidden_addresses_yield_no_names() {
-        let mut kernel = Kernel::default();
+        let mut kernel = KernelSymbols::default();
         kernel.load(&b"0000000000000000 T first\n0000000000000000 T second\n"[..]);
         assert_eq!(kernel.name(0xffff1000), None);
     }

@@ -19,25 +19,25 @@ mod unwind;
 
 use std::{io, sync::Arc, time::Duration};
 
-pub use binaries::Binary;
+pub use binaries::BinaryImage;
 pub use demangle::Demangle;
 
-use aggregator::Aggregator;
+use aggregator::SampleAggregator;
 use perf_events::PerfEvents;
 
 /// A running profiler.
 pub struct Profiler {
     perf_events: PerfEvents,
-    aggregator: Aggregator,
+    aggregator: SampleAggregator,
 }
 
 /// The profiles of one collection interval.
 #[derive(Debug)]
 pub struct Snapshot {
     /// The frames that the stacks refer to.
-    pub frames: Vec<Frame>,
+    pub frames: Vec<StackFrame>,
     /// One profile per process.
-    pub profiles: Vec<Profile>,
+    pub profiles: Vec<ProcessProfile>,
     /// Number of samples dropped because a buffer was full.
     pub lost: u64,
     /// Number of samples from processes outside this process's PID namespace.
@@ -46,18 +46,18 @@ pub struct Snapshot {
 
 /// The samples of one process.
 #[derive(Debug)]
-pub struct Profile {
+pub struct ProcessProfile {
     /// The process ID.
     pub pid: u32,
     /// The ID of its container.
     pub container: Option<Arc<str>>,
     /// The distinct stacks that were sampled.
-    pub stacks: Vec<Stack>,
+    pub stacks: Vec<StackTrace>,
 }
 
 /// A sampled stack.
 #[derive(Debug)]
-pub struct Stack {
+pub struct StackTrace {
     /// Indexes into the frames, innermost first.
     pub frames: Arc<[u32]>,
     /// The thread name, if requested.
@@ -68,22 +68,22 @@ pub struct Stack {
 
 /// A code location.
 #[derive(Clone, Debug)]
-pub struct Frame {
+pub struct StackFrame {
     /// The address. For a binary, its own virtual address.
     pub address: u64,
     /// The function name, if known.
     pub function: Option<Arc<str>>,
     /// Where the code comes from.
-    pub origin: Origin,
+    pub origin: FrameOrigin,
 }
 
 /// The origin of a frame's code.
 #[derive(Clone, Debug)]
-pub enum Origin {
+pub enum FrameOrigin {
     /// The kernel.
     Kernel,
     /// An executable or shared library.
-    Binary(Arc<Binary>),
+    Binary(Arc<BinaryImage>),
     /// JIT-compiled or unknown code.
     Unknown,
 }
@@ -96,7 +96,7 @@ impl Profiler {
     pub fn start(rate: u32, with_threads: bool) -> io::Result<Self> {
         Ok(Self {
             perf_events: PerfEvents::of_cpus(rate.max(1))?,
-            aggregator: Aggregator::new(with_threads),
+            aggregator: SampleAggregator::new(with_threads),
         })
     }
 
@@ -108,7 +108,7 @@ impl Profiler {
     pub fn start_own(rate: u32) -> io::Result<Self> {
         Ok(Self {
             perf_events: PerfEvents::of_threads(rate.max(1))?,
-            aggregator: Aggregator::new(true),
+            aggregator: SampleAggregator::new(true),
         })
     }
 

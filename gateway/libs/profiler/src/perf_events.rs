@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs, io, time::Duration};
 
 use perf_event::{Builder, SampleFlag, Sampler, events::Software};
 
-use crate::record::{self, REGISTERS, Record};
+use crate::record::{self, PerfRecord, REGISTERS};
 
 /// Bytes of stack copied with each sample, enough for a few hundred frames in most programs. Deeper
 /// frames are found by frame pointers, if present.
@@ -30,7 +30,7 @@ const THREADS: &str = "/proc/self/task";
 
 /// A set of sampling perf events.
 pub(crate) struct PerfEvents {
-    scope: Scope,
+    scope: EventScope,
     /// Samples per second, per event.
     rate: u32,
     ring_bytes: usize,
@@ -41,7 +41,7 @@ pub(crate) struct PerfEvents {
 
 /// What each event is attached to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Scope {
+enum EventScope {
     /// A CPU, whichever process runs on it.
     Cpus,
     /// A thread of this process, including its kernel time if permitted.
@@ -58,7 +58,7 @@ impl PerfEvents {
         let bytes = bytes * BUFFERED_TIME.as_millis() as usize / 1000;
         let ring_bytes = bytes.next_power_of_two();
         Self::start(
-            Scope::Cpus,
+            EventScope::Cpus,
             rate,
             ring_bytes.clamp(RING_BYTES_MIN, RING_BYTES_MAX),
         )
@@ -70,14 +70,15 @@ impl PerfEvents {
     /// # Errors
     /// If the kernel refuses to open the events.
     pub(crate) fn of_threads(rate: u32) -> io::Result<Self> {
-        let start = |with_kernel| Self::start(Scope::Threads { with_kernel }, rate, RING_BYTES_MIN);
+        let start =
+            |with_kernel| Self::start(EventScope::Threads { with_kernel }, rate, RING_BYTES_MIN);
         match start(true) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => start(false),
             started => started,
         }
     }
 
-    fn start(scope: Scope, rate: u32, ring_bytes: usize) -> io::Result<Self> {
+    fn start(scope: EventScope, rate: u32, ring_bytes: usize) -> io::Result<Self> {
         let mut perf_events = Self {
             scope,
             rate,
@@ -103,8 +104,8 @@ impl PerfEvents {
     /// may have just exited or exceeded the ring buffer limit.
     pub(crate) fn follow(&mut self) -> io::Result<()> {
         let present = match self.scope {
-            Scope::Cpus => parse(&fs::read_to_string(ONLINE)?),
-            Scope::Threads { .. } => threads()?,
+            EventScope::Cpus => parse(&fs::read_to_string(ONLINE)?),
+            EventScope::Threads { .. } => threads()?,
         };
         self.samplers.retain(|number, _| present.contains(number));
         let mut refused = None;
@@ -114,7 +115,7 @@ impl PerfEvents {
             }
             match self.sampler(number) {
                 Ok(sampler) => drop(self.samplers.insert(number, sampler)),
-                Err(error) if self.scope == Scope::Cpus => return Err(error),
+                Err(error) if self.scope == EventScope::Cpus => return Err(error),
                 Err(error) => refused = Some(error),
             }
         }
@@ -132,8 +133,8 @@ impl PerfEvents {
             | SampleFlag::STACK_USER;
         let mut builder = Builder::new(Software::CPU_CLOCK);
         match self.scope {
-            Scope::Cpus => builder.any_pid().one_cpu(number).include_kernel(),
-            Scope::Threads { with_kernel } => builder
+            EventScope::Cpus => builder.any_pid().one_cpu(number).include_kernel(),
+            EventScope::Threads { with_kernel } => builder
                 .observe_pid(i32::try_from(number).map_err(io::Error::other)?)
                 .any_cpu()
                 .exclude_kernel(!with_kernel)
@@ -156,7 +157,7 @@ impl PerfEvents {
     }
 
     /// Passes on each record written since the last call.
-    pub(crate) fn read(&mut self, mut take: impl FnMut(Record<'_>)) {
+    pub(crate) fn read(&mut self, mut take: impl FnMut(PerfRecord<'_>)) {
         for sampler in self.samplers.values_mut() {
             while let Some(found) = sampler.next_record() {
                 let bytes = found.to_contiguous();
@@ -166,7 +167,7 @@ impl PerfEvents {
             }
         }
         self.reads = self.reads.wrapping_add(1);
-        if self.scope != Scope::Cpus && self.reads.is_multiple_of(READS) {
+        if self.scope != EventScope::Cpus && self.reads.is_multiple_of(READS) {
             // A failure is retried at the next rescan.
             let _ = self.follow();
         }

@@ -15,17 +15,17 @@ const DELETED: &str = " (deleted)";
 
 /// An executable memory mapping.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Mapping {
+pub(crate) struct MemoryMapping {
     pub(crate) start: u64,
     pub(crate) end: u64,
     /// The offset in the mapped file.
     pub(crate) offset: u64,
-    pub(crate) code: Code,
+    pub(crate) code: MappingSource,
 }
 
 /// What backs a mapping.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Code {
+pub(crate) enum MappingSource {
     /// A file that has not been inspected yet.
     File(Arc<str>),
     /// The kernel's vDSO.
@@ -68,7 +68,7 @@ pub(crate) fn own_pid(pid: u32) -> Option<u32> {
 }
 
 /// Returns the executable mappings, sorted by address.
-pub(crate) fn mappings(pid: u32) -> Vec<Mapping> {
+pub(crate) fn mappings(pid: u32) -> Vec<MemoryMapping> {
     let list = fs::read(format!("/proc/{pid}/maps")).unwrap_or_default();
     let list = String::from_utf8_lossy(&list);
     list.lines()
@@ -77,7 +77,7 @@ pub(crate) fn mappings(pid: u32) -> Vec<Mapping> {
         .collect()
 }
 
-fn mapping(line: &str) -> Option<Mapping> {
+fn mapping(line: &str) -> Option<MemoryMapping> {
     let (range, rest) = line.split_once(' ')?;
     let (rights, rest) = rest.split_once(' ')?;
     if !rights.contains('x') {
@@ -89,11 +89,11 @@ fn mapping(line: &str) -> Option<Mapping> {
     let path = path.trim_start();
     let (start, end) = range.split_once('-')?;
     let code = match (inode, path) {
-        (_, "[vdso]") => Code::Vdso,
-        ("0", _) => Code::Generated,
-        _ => Code::File(path.into()),
+        (_, "[vdso]") => MappingSource::Vdso,
+        ("0", _) => MappingSource::Generated,
+        _ => MappingSource::File(path.into()),
     };
-    Some(Mapping {
+    Some(MemoryMapping {
         start: u64::from_str_radix(start, 16).ok()?,
         end: u64::from_str_radix(end, 16).ok()?,
         offset: u64::from_str_radix(offset, 16).ok()?,
@@ -102,7 +102,7 @@ fn mapping(line: &str) -> Option<Mapping> {
 }
 
 /// Opens the mapped file itself or, without permission for that, the file now at its path.
-pub(crate) fn open_code(pid: u32, mapping: &Mapping, path: &str) -> io::Result<File> {
+pub(crate) fn open_code(pid: u32, mapping: &MemoryMapping, path: &str) -> io::Result<File> {
     let (start, end) = (mapping.start, mapping.end);
     let link = format!("/proc/{pid}/map_files/{start:x}-{end:x}");
     let flags = OFlags::PATH | OFlags::CLOEXEC;
@@ -169,23 +169,26 @@ mod tests {
         let code = |line: &str| mapping(line).map(|mapping| mapping.code);
         let file =
             "7f1000-7f3000 r-xp 00001000 08:01 1234                       /usr/lib/my lib.so";
-        let expected = Mapping {
+        let expected = MemoryMapping {
             start: 0x7f1000,
             end: 0x7f3000,
             offset: 0x1000,
-            code: Code::File("/usr/lib/my lib.so".into()),
+            code: MappingSource::File("/usr/lib/my lib.so".into()),
         };
         assert_eq!(mapping(file), Some(expected));
         assert_eq!(code(&file.replace("r-xp", "r--p")), None);
         assert_eq!(
             code("1000-2000 rwxp 00000000 00:00 0 "),
-            Some(Code::Generated)
+            Some(MappingSource::Generated)
         );
         assert_eq!(
             code("1000-2000 rwxp 00000000 00:00 0"),
-            Some(Code::Generated)
+            Some(MappingSource::Generated)
         );
-        assert_eq!(code("1-2 r-xp 0 00:00 0     [vdso]"), Some(Code::Vdso));
+        assert_eq!(
+            code("1-2 r-xp 0 00:00 0     [vdso]"),
+            Some(MappingSource::Vdso)
+        );
     }
 
     #[test]

@@ -31,8 +31,8 @@ const ABI_64: u64 = 2;
 
 /// A parsed record.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Record<'a> {
-    Sample(Sample<'a>),
+pub(crate) enum PerfRecord<'a> {
+    Sample(PerfSample<'a>),
     /// A thread's name changed. With `by_exec`, its process now runs another program.
     Renamed {
         pid: u32,
@@ -49,7 +49,7 @@ pub(crate) enum Record<'a> {
 
 /// A sample of one thread.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Sample<'a> {
+pub(crate) struct PerfSample<'a> {
     pub(crate) pid: u32,
     pub(crate) tid: u32,
     /// Kernel addresses, innermost first.
@@ -63,28 +63,28 @@ pub(crate) struct Sample<'a> {
 }
 
 /// Parses a record. Returns `None` if it is irrelevant or truncated.
-pub(crate) fn read(kind: u32, marks: u16, bytes: &[u8]) -> Option<Record<'_>> {
-    let mut bytes = Bytes(bytes);
+pub(crate) fn read(kind: u32, marks: u16, bytes: &[u8]) -> Option<PerfRecord<'_>> {
+    let mut bytes = RecordCursor(bytes);
     match kind {
-        SAMPLE => sample(&mut bytes).map(Record::Sample),
-        RENAMED => Some(Record::Renamed {
+        SAMPLE => sample(&mut bytes).map(PerfRecord::Sample),
+        RENAMED => Some(PerfRecord::Renamed {
             pid: bytes.u32()?,
             tid: bytes.u32()?,
             by_exec: marks & BY_EXEC != 0,
         }),
         EXITED => {
             let (pid, _parent, tid) = (bytes.u32()?, bytes.u32()?, bytes.u32()?);
-            Some(Record::Exited { pid, tid })
+            Some(PerfRecord::Exited { pid, tid })
         }
         LOST => {
             let _id = bytes.u64()?;
-            bytes.u64().map(Record::Lost)
+            bytes.u64().map(PerfRecord::Lost)
         }
         _ => None,
     }
 }
 
-fn sample<'a>(bytes: &mut Bytes<'a>) -> Option<Sample<'a>> {
+fn sample<'a>(bytes: &mut RecordCursor<'a>) -> Option<PerfSample<'a>> {
     let (pid, tid) = (bytes.u32()?, bytes.u32()?);
     let (mut kernel, mut chain) = (Vec::new(), Vec::new());
     let mut is_kernel = None;
@@ -113,7 +113,7 @@ fn sample<'a>(bytes: &mut Bytes<'a>) -> Option<Sample<'a>> {
             &stack[..usize::try_from(bytes.u64()?).ok()?.min(room)]
         }
     };
-    Some(Sample {
+    Some(PerfSample {
         pid,
         tid,
         kernel,
@@ -124,9 +124,9 @@ fn sample<'a>(bytes: &mut Bytes<'a>) -> Option<Sample<'a>> {
 }
 
 /// The unparsed rest of a record.
-struct Bytes<'a>(&'a [u8]);
+struct RecordCursor<'a>(&'a [u8]);
 
-impl<'a> Bytes<'a> {
+impl<'a> RecordCursor<'a> {
     fn take(&mut self, length: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(length)?;
         self.0 = rest;
@@ -163,7 +163,7 @@ mod tests {
         words.extend(1..=count);
         words.extend([16, 0xb1, 0xb2, 8]);
         let bytes = bytes(&words);
-        let Some(Record::Sample(sample)) = read(SAMPLE, 0, &bytes) else {
+        let Some(PerfRecord::Sample(sample)) = read(SAMPLE, 0, &bytes) else {
             panic!("expected a sample");
         };
         assert_eq!((sample.pid, sample.tid), (7, 8));
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn kernel_thread_has_no_registers_or_stack() {
         let bytes = bytes(&[WHO, 2, IN_KERNEL, 0xf1, 0, 0]);
-        let Some(Record::Sample(sample)) = read(SAMPLE, 0, &bytes) else {
+        let Some(PerfRecord::Sample(sample)) = read(SAMPLE, 0, &bytes) else {
             panic!("expected a sample");
         };
         assert_eq!(sample.kernel, [0xf1]);
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn parses_lifecycle_records() {
         let words = bytes(&[WHO, 0]);
-        let renamed = Record::Renamed {
+        let renamed = PerfRecord::Renamed {
             pid: 7,
             tid: 8,
             by_exec: true,
@@ -201,9 +201,9 @@ mod tests {
         let words = bytes(&[7 | 1 << 32, 8 | 1 << 32, 0]);
         assert_eq!(
             read(EXITED, 0, &words),
-            Some(Record::Exited { pid: 7, tid: 8 })
+            Some(PerfRecord::Exited { pid: 7, tid: 8 })
         );
-        assert_eq!(read(LOST, 0, &bytes(&[1, 5])), Some(Record::Lost(5)));
+        assert_eq!(read(LOST, 0, &bytes(&[1, 5])), Some(PerfRecord::Lost(5)));
         assert_eq!(read(1, 0, &bytes(&[1, 5])), None);
     }
 }

@@ -4,7 +4,7 @@
 use std::io;
 
 use crate::{
-    elf::{Elf, Section, Source, u16_at, u32_at, u64_at},
+    elf::{ElfFile, ElfSection, ElfSource, u16_at, u32_at, u64_at},
     go,
 };
 
@@ -18,18 +18,18 @@ const INDIRECT_FUNCTION: u8 = 10;
 
 /// A function's address range and name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Function {
+pub(crate) struct FunctionSymbol {
     pub(crate) start: u64,
     pub(crate) end: u64,
     pub(crate) name: String,
 }
 
 /// Returns the functions at `addresses`, which must be sorted and unique.
-pub(crate) fn find(elf: &Elf, addresses: &[u64]) -> Vec<Function> {
+pub(crate) fn find(elf: &ElfFile, addresses: &[u64]) -> Vec<FunctionSymbol> {
     let mut found = Vec::new();
     let mut missing = addresses.to_vec();
     // Go executables can have both kinds of table, and Go's own is smaller.
-    take(
+    merge_found(
         &mut missing,
         &mut found,
         go::find(elf, addresses).unwrap_or_default(),
@@ -39,12 +39,12 @@ pub(crate) fn find(elf: &Elf, addresses: &[u64]) -> Vec<Function> {
             break;
         }
         let more = look_up(elf.source(), table, names, &missing).unwrap_or_default();
-        take(&mut missing, &mut found, more);
+        merge_found(&mut missing, &mut found, more);
     }
     found
 }
 
-fn take(missing: &mut Vec<u64>, found: &mut Vec<Function>, more: Vec<Function>) {
+fn merge_found(missing: &mut Vec<u64>, found: &mut Vec<FunctionSymbol>, more: Vec<FunctionSymbol>) {
     let is_in = |address: u64| {
         let after = more.partition_point(|function| function.start <= address);
         after > 0 && address < more[after - 1].end
@@ -55,7 +55,7 @@ fn take(missing: &mut Vec<u64>, found: &mut Vec<Function>, more: Vec<Function>) 
 
 /// A symbol that may contain an address.
 #[derive(Clone, Copy)]
-struct Candidate {
+struct SymbolCandidate {
     start: u64,
     bytes: u64,
     /// Among aliases of a function, global names are preferred.
@@ -63,7 +63,7 @@ struct Candidate {
     name: u32,
 }
 
-impl Candidate {
+impl SymbolCandidate {
     fn beats(&self, other: Option<&Self>) -> bool {
         other.is_none_or(|other| {
             let rank = |candidate: &Self| (candidate.start, !candidate.is_local);
@@ -74,14 +74,14 @@ impl Candidate {
 
 /// Returns the matching functions of one table, sorted by address.
 fn look_up(
-    source: &Source,
-    table: &Section,
+    source: &ElfSource,
+    table: &ElfSection,
     names: u64,
     addresses: &[u64],
-) -> io::Result<Vec<Function>> {
+) -> io::Result<Vec<FunctionSymbol>> {
     // For each address, the last function that starts after the previous address and at or before
     // this one.
-    let mut nearest: Vec<Option<Candidate>> = vec![None; addresses.len()];
+    let mut nearest: Vec<Option<SymbolCandidate>> = vec![None; addresses.len()];
     let (mut offset, end) = (table.offset, table.offset.saturating_add(table.bytes));
     while offset < end {
         let length = (end - offset).min((SYMBOL_BYTES * SYMBOLS_AT_ONCE) as u64);
@@ -96,8 +96,8 @@ fn look_up(
             }
         }
     }
-    let mut found: Vec<Function> = Vec::new();
-    let mut last: Option<Candidate> = None;
+    let mut found: Vec<FunctionSymbol> = Vec::new();
+    let mut last: Option<SymbolCandidate> = None;
     for (address, nearest) in addresses.iter().zip(nearest) {
         last = nearest.or(last);
         let Some(function) = last else {
@@ -109,7 +109,7 @@ fn look_up(
             bytes => function.start.saturating_add(bytes),
         };
         if *address < end && found.last().is_none_or(|last| last.end <= *address) {
-            found.push(Function {
+            found.push(FunctionSymbol {
                 start: function.start.max(found.last().map_or(0, |last| last.end)),
                 end,
                 name: source.text(names + u64::from(function.name))?,
@@ -119,10 +119,10 @@ fn look_up(
     Ok(found)
 }
 
-fn function(symbol: &[u8]) -> Option<Candidate> {
+fn function(symbol: &[u8]) -> Option<SymbolCandidate> {
     let kind = symbol[4] & 0xf;
     let is_function = matches!(kind, FUNCTION | INDIRECT_FUNCTION) && u16_at(symbol, 6)? != 0;
-    is_function.then_some(Candidate {
+    is_function.then_some(SymbolCandidate {
         start: u64_at(symbol, 8)?,
         bytes: u64_at(symbol, 16)?,
         is_local: symbol[4] >> 4 == 0,
@@ -150,8 +150,8 @@ mod tests {
         let mut file = File::from(rustix::fs::memfd_create("test", flags).unwrap());
         let bytes = table.len() as u64;
         file.write_all(&[table, names].concat()).unwrap();
-        let table = Section::alone(bytes);
-        let found = look_up(&Source::new(file, 0), &table, bytes, addresses).unwrap();
+        let table = ElfSection::alone(bytes);
+        let found = look_up(&ElfSource::new(file, 0), &table, bytes, addresses).unwrap();
         let found = found.into_iter();
         found
             .map(|function| (function.name, function.start, function.end))

@@ -3,7 +3,7 @@
 use framehop::{CacheNative, FrameAddress, MayAllocateDuringUnwind, UnwindRegsNative};
 use framehop::{Unwinder as _, UnwinderNative};
 
-use crate::record::{REGISTERS, Sample};
+use crate::record::{PerfSample, REGISTERS};
 
 /// The unwinder for one binary.
 pub(crate) type Unwinder = UnwinderNative<Vec<u8>, MayAllocateDuringUnwind>;
@@ -12,21 +12,21 @@ pub(crate) type Unwinder = UnwinderNative<Vec<u8>, MayAllocateDuringUnwind>;
 const FRAMES_MAX: usize = 256;
 
 /// The unwinding state shared by all samples.
-pub(crate) struct Unwinding {
+pub(crate) struct UnwindState {
     cache: CacheNative<MayAllocateDuringUnwind>,
     /// Unwinds unknown code by frame pointers.
     plain: Unwinder,
 }
 
 /// The code at an address.
-pub(crate) enum Code<'a> {
+pub(crate) enum CodeRegion<'a> {
     /// A binary's unwinder and the virtual address within it.
     Binary(&'a Unwinder, u64),
     /// Code outside any binary, or in one without unwind tables.
     Other,
 }
 
-impl Unwinding {
+impl UnwindState {
     pub(crate) fn new() -> Self {
         Self {
             cache: CacheNative::new(),
@@ -38,8 +38,8 @@ impl Unwinding {
     /// addresses. `code` resolves an address to its code, if any.
     pub(crate) fn addresses<'a>(
         &mut self,
-        sample: &Sample<'_>,
-        code: impl Fn(u64) -> Option<Code<'a>>,
+        sample: &PerfSample<'_>,
+        code: impl Fn(u64) -> Option<CodeRegion<'a>>,
     ) -> Vec<u64> {
         let Some(registers) = sample.registers else {
             return sample.chain.clone();
@@ -56,7 +56,7 @@ impl Unwinding {
         &mut self,
         registers: [u64; REGISTERS.len()],
         stack: &[u8],
-        code: impl Fn(u64) -> Option<Code<'a>>,
+        code: impl Fn(u64) -> Option<CodeRegion<'a>>,
     ) -> (Vec<u64>, bool) {
         let (mut registers, from, mut address) = start(registers);
         let mut read = |address: u64| {
@@ -78,8 +78,8 @@ impl Unwinding {
             };
             found.push(address);
             let (unwinder, inside) = match code {
-                Code::Binary(unwinder, inside) => (unwinder, inside + u64::from(is_call)),
-                Code::Other => (&self.plain, address),
+                CodeRegion::Binary(unwinder, inside) => (unwinder, inside + u64::from(is_call)),
+                CodeRegion::Other => (&self.plain, address),
             };
             let place = if is_call {
                 FrameAddress::from_return_address(inside)

@@ -12,12 +12,12 @@ use std::{
     time::Duration,
 };
 
-use profiler::{Frame, Origin, Profiler, Snapshot};
+use profiler::{FrameOrigin, Profiler, Snapshot, StackFrame};
 
 /// A child process that spins until it is dropped.
-struct Busy(Child);
+struct BusyProcess(Child);
 
-impl Busy {
+impl BusyProcess {
     fn start(folder: &Path, name: &str, flags: &[&str]) -> Self {
         let program = folder.join(name);
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/busy.c");
@@ -35,7 +35,7 @@ impl Busy {
     }
 }
 
-impl Drop for Busy {
+impl Drop for BusyProcess {
     fn drop(&mut self) {
         // It may have exited already.
         let _ = self.0.kill();
@@ -71,17 +71,17 @@ fn sample(profiler: &mut Profiler, pid: u32) -> Snapshot {
 }
 
 /// Returns the most frequent stack without its kernel frames.
-fn usual(taken: &Snapshot) -> Vec<&Frame> {
+fn usual(taken: &Snapshot) -> Vec<&StackFrame> {
     let stacks = taken.profiles.iter().flat_map(|profile| &profile.stacks);
     let usual = stacks.max_by_key(|stack| stack.samples).unwrap();
     let frames = usual.frames.iter();
     let frames = frames.map(|number| &taken.frames[*number as usize]);
     frames
-        .filter(|frame| !matches!(frame.origin, Origin::Kernel))
+        .filter(|frame| !matches!(frame.origin, FrameOrigin::Kernel))
         .collect()
 }
 
-fn names<'t>(stack: &[&'t Frame]) -> Vec<&'t str> {
+fn names<'t>(stack: &[&'t StackFrame]) -> Vec<&'t str> {
     let names = stack.iter().map(|frame| frame.function.as_deref());
     names.map(|name| name.unwrap_or("?")).collect()
 }
@@ -96,7 +96,7 @@ fn unwinds_with_and_without_frame_pointers() {
         let Some(mut profiler) = start(true) else {
             return;
         };
-        let busy = Busy::start(folder.path(), name, &[flag]);
+        let busy = BusyProcess::start(folder.path(), name, &[flag]);
         let taken = sample(&mut profiler, busy.pid());
         let stack = usual(&taken);
         let found = names(&stack);
@@ -107,7 +107,7 @@ fn unwinds_with_and_without_frame_pointers() {
         );
         // The names of the frames before `main` depend on the C library.
         assert!(stack.len() > 4, "{name}: {found:?}");
-        let Origin::Binary(binary) = &stack[0].origin else {
+        let FrameOrigin::Binary(binary) = &stack[0].origin else {
             panic!("{stack:?}");
         };
         assert!(binary.path.ends_with(name) && !binary.build_id.is_empty());
@@ -122,7 +122,7 @@ fn unwinds_stripped_executable() {
         return;
     };
     let folder = tempfile::tempdir().unwrap();
-    let busy = Busy::start(folder.path(), "stripped", &["-s", "-fomit-frame-pointer"]);
+    let busy = BusyProcess::start(folder.path(), "stripped", &["-s", "-fomit-frame-pointer"]);
     let taken = sample(&mut profiler, busy.pid());
     let stack = usual(&taken);
     assert_eq!(names(&stack)[..4], ["?"; 4]);
@@ -135,7 +135,7 @@ fn symbolizes_exited_process() {
         return;
     };
     let folder = tempfile::tempdir().unwrap();
-    let busy = Busy::start(folder.path(), "short", &["-fomit-frame-pointer"]);
+    let busy = BusyProcess::start(folder.path(), "short", &["-fomit-frame-pointer"]);
     let pid = busy.pid();
     watch(&mut profiler, pid);
     drop(busy);

@@ -1,7 +1,7 @@
 //! Sanitizes Redis, Valkey and memcached commands.
 
 /// The zero-based positions of the arguments that hold values.
-enum Values {
+enum ValuePositions {
     None,
     /// All arguments from this position on.
     From(usize),
@@ -60,46 +60,46 @@ fn words(text: &str) -> Vec<Vec<String>> {
 
 fn without_values(command: &str, mut arguments: Vec<String>) -> Vec<String> {
     let values = match command {
-        "AUTH" | "MIGRATE" | "HELLO" => Values::From(0),
+        "AUTH" | "MIGRATE" | "HELLO" => ValuePositions::From(0),
         "ACL" | "GEOHASH" | "GEOPOS" | "GEODIST" | "LPUSH" | "RPUSH" | "SREM" | "ZREM" | "SADD" => {
-            Values::From(1)
+            ValuePositions::From(1)
         }
         "APPEND" | "GETSET" | "LPUSHX" | "GEORADIUSBYMEMBER" | "RPUSHX" | "SET" | "SETNX"
-        | "SISMEMBER" | "ZRANK" | "ZREVRANK" | "ZSCORE" => Values::One(1),
+        | "SISMEMBER" | "ZRANK" | "ZREVRANK" | "ZSCORE" => ValuePositions::One(1),
         "HSETNX" | "LREM" | "LSET" | "SETBIT" | "SETEX" | "PSETEX" | "SETRANGE" | "ZINCRBY"
-        | "SMOVE" | "RESTORE" => Values::One(2),
-        "LINSERT" => Values::One(3),
-        "GEOADD" => Values::Every { first: 3, step: 3 },
-        "HSET" | "HMSET" => Values::Every { first: 2, step: 2 },
-        "MSET" | "MSETNX" => Values::Every { first: 1, step: 2 },
-        "CONFIG" if has(&arguments, 0, &["SET"]) => Values::Every { first: 2, step: 2 },
+        | "SMOVE" | "RESTORE" => ValuePositions::One(2),
+        "LINSERT" => ValuePositions::One(3),
+        "GEOADD" => ValuePositions::Every { first: 3, step: 3 },
+        "HSET" | "HMSET" => ValuePositions::Every { first: 2, step: 2 },
+        "MSET" | "MSETNX" => ValuePositions::Every { first: 1, step: 2 },
+        "CONFIG" if has(&arguments, 0, &["SET"]) => ValuePositions::Every { first: 2, step: 2 },
         "BITFIELD" => {
             for place in 3..arguments.len() {
                 if has(&arguments, place - 3, &["SET"]) {
                     "?".clone_into(&mut arguments[place]);
                 }
             }
-            Values::None
+            ValuePositions::None
         }
         "ZADD" => {
             let is_option =
                 |place: &usize| has(&arguments, *place, &["NX", "XX", "GT", "LT", "CH", "INCR"]);
             let options = (1..arguments.len()).take_while(is_option).count();
-            Values::Every {
+            ValuePositions::Every {
                 first: options + 2,
                 step: 2,
             }
         }
-        _ => Values::None,
+        _ => ValuePositions::None,
     };
     let (first, step) = match values {
-        Values::None => return arguments,
-        Values::From(first) => {
+        ValuePositions::None => return arguments,
+        ValuePositions::From(first) => {
             arguments.truncate(first + 1);
             (first, usize::MAX)
         }
-        Values::One(only) => (only, usize::MAX),
-        Values::Every { first, step } => (first, step),
+        ValuePositions::One(only) => (only, usize::MAX),
+        ValuePositions::Every { first, step } => (first, step),
     };
     for argument in arguments.iter_mut().skip(first).step_by(step) {
         "?".clone_into(argument);

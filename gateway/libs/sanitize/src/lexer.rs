@@ -57,14 +57,14 @@ pub enum Kind {
 
 /// A token. Concatenating all tokens reproduces the statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Token<'s> {
+pub struct SqlToken<'s> {
     /// The token's type.
     pub kind: Kind,
     /// The source text.
     pub text: &'s str,
 }
 
-impl Token<'_> {
+impl SqlToken<'_> {
     /// Whether the token is this keyword or operator.
     pub fn is(&self, text: &str) -> bool {
         matches!(self.kind, Kind::Word | Kind::Sign) && self.text.eq_ignore_ascii_case(text)
@@ -83,14 +83,14 @@ const SIGNS: [&str; 18] = [
 ];
 
 /// Splits a statement into tokens.
-pub fn tokens(statement: &str, dialect: Dialect) -> impl Iterator<Item = Token<'_>> {
+pub fn tokens(statement: &str, dialect: Dialect) -> impl Iterator<Item = SqlToken<'_>> {
     let mut rest = statement;
     std::iter::from_fn(move || {
         let first = rest.chars().next()?;
         let (kind, length) = next(rest, first, dialect);
         let (text, after) = rest.split_at(length);
         rest = after;
-        Some(Token { kind, text })
+        Some(SqlToken { kind, text })
     })
 }
 

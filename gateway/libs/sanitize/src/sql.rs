@@ -1,12 +1,12 @@
 //! Sanitizes SQL statements.
 
-use crate::lexer::{Dialect, Kind, Token, tokens};
+use crate::lexer::{Dialect, Kind, SqlToken, tokens};
 
 /// Replaces each literal, and each run of digits in an identifier, with `?`. Comments are kept.
 pub fn sql(statement: &str, dialect: Dialect) -> String {
     let mut sanitized = String::with_capacity(statement.len());
     let mut parts = tokens(statement, dialect).peekable();
-    let mut before: Option<Token<'_>> = None;
+    let mut before: Option<SqlToken<'_>> = None;
     while let Some(part) = parts.next() {
         let is_in_name = before.is_some_and(|before| before.text == ".");
         match part.kind {

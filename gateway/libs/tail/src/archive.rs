@@ -8,7 +8,7 @@ use std::{
 use bzip2::read::MultiBzDecoder;
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 
-use crate::{Disk, place};
+use crate::{FileSystem, position};
 
 /// A compression format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl Format {
 }
 
 /// The contents of an open file, decompressed if necessary.
-pub(crate) struct Contents<D: Disk> {
+pub(crate) struct FileContents<D: FileSystem> {
     disk: Arc<D>,
     file: Arc<D::File>,
     decompressor: Option<Decompressor>,
@@ -92,14 +92,14 @@ struct Decompressor {
 }
 
 /// The bytes that identify a file's contents up to a position.
-pub(crate) struct Fingerprint {
+pub(crate) struct FileFingerprint {
     pub(crate) head: Vec<u8>,
     pub(crate) tail: Vec<u8>,
     /// [`crate::ReadPosition::line`].
     pub(crate) line: u64,
 }
 
-impl<D: Disk> Contents<D> {
+impl<D: FileSystem> FileContents<D> {
     pub(crate) fn new(disk: Arc<D>, file: D::File, format: Option<Format>) -> Self {
         let decompressor = format.map(|format| Decompressor {
             format,
@@ -163,9 +163,9 @@ impl<D: Disk> Contents<D> {
     ///
     /// # Errors
     /// If reading or decompressing fails.
-    pub(crate) fn around(&mut self, offset: u64) -> io::Result<Option<Fingerprint>> {
-        let (head, tail) = place::lengths(offset);
-        let around = Fingerprint {
+    pub(crate) fn around(&mut self, offset: u64) -> io::Result<Option<FileFingerprint>> {
+        let (head, tail) = position::lengths(offset);
+        let around = FileFingerprint {
             head: self.read(0, head)?,
             tail: self.read(offset - tail as u64, tail)?,
             line: 0,
@@ -183,7 +183,7 @@ impl<D: Disk> Contents<D> {
 }
 
 impl Decompressor {
-    fn read<D: Disk>(
+    fn read<D: FileSystem>(
         &mut self,
         disk: &Arc<D>,
         file: &Arc<D::File>,
@@ -191,7 +191,7 @@ impl Decompressor {
         into: &mut [u8],
     ) -> io::Result<usize> {
         if self.reader.is_none() || self.offset > offset {
-            let file = Stream {
+            let file = FileStream {
                 disk: disk.clone(),
                 file: file.clone(),
                 offset: 0,
@@ -264,13 +264,13 @@ fn fill(
 }
 
 /// A sequential reader over a file.
-struct Stream<D: Disk> {
+struct FileStream<D: FileSystem> {
     disk: Arc<D>,
     file: Arc<D::File>,
     offset: u64,
 }
 
-impl<D: Disk> Read for Stream<D> {
+impl<D: FileSystem> Read for FileStream<D> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let count = self.disk.read(&self.file, self.offset, into)?;
         self.offset += count as u64;

@@ -20,7 +20,7 @@ use rustix::{
 use xxhash_rust::xxh64::xxh64;
 
 /// A filesystem whose files are read while others write them. Calls may block.
-pub trait Disk: Send + Sync + 'static {
+pub trait FileSystem: Send + Sync + 'static {
     /// An open file, which stays readable after it is renamed or deleted.
     type File: Send + Sync + 'static;
 
@@ -28,7 +28,7 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// # Errors
     /// If there is no regular file.
-    fn stat(&self, path: &Path) -> io::Result<Stat>;
+    fn stat(&self, path: &Path) -> io::Result<FileStat>;
 
     /// Opens the file at `path`.
     ///
@@ -40,7 +40,7 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// # Errors
     /// If the filesystem fails.
-    fn stat_open(&self, file: &Self::File) -> io::Result<Stat>;
+    fn stat_open(&self, file: &Self::File) -> io::Result<FileStat>;
 
     /// Reads at `offset` and returns the number of bytes read, which is 0 at the end.
     ///
@@ -76,7 +76,7 @@ pub trait Disk: Send + Sync + 'static {
 
 /// File metadata. Times are in Unix nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stat {
+pub struct FileStat {
     /// The device and inode combined into one number, which is never 0.
     pub id: u64,
     pub size: u64,
@@ -94,18 +94,18 @@ pub struct System;
 /// An open file. When descriptors run short it is reopened for each read, because a process without
 /// free descriptors cannot make connections either.
 #[derive(Debug)]
-pub struct Handle {
+pub struct FileHandle {
     held: Option<File>,
     path: PathBuf,
-    /// [`Stat::id`].
+    /// [`FileStat::id`].
     id: u64,
 }
 
-impl Handle {
+impl FileHandle {
     /// Keeps the file open only if its descriptor is below `descriptors_max`. The kernel assigns
     /// the lowest free number, so that number measures usage.
     fn new(path: &Path, file: File, descriptors_max: u64) -> io::Result<Self> {
-        let id = Stat::of(&file.metadata()?)?.id;
+        let id = FileStat::of(&file.metadata()?)?.id;
         let is_held = u64::try_from(file.as_raw_fd()).is_ok_and(|number| number < descriptors_max);
         Ok(Self {
             held: is_held.then_some(file),
@@ -122,16 +122,16 @@ impl Handle {
         }
         self.stat()?;
         let file = File::open(&self.path)?;
-        if Stat::of(&file.metadata()?)?.id == self.id {
+        if FileStat::of(&file.metadata()?)?.id == self.id {
             work(&file)
         } else {
             Err(Errno::STALE.into())
         }
     }
 
-    fn stat(&self) -> io::Result<Stat> {
+    fn stat(&self) -> io::Result<FileStat> {
         if let Some(file) = &self.held {
-            return Stat::of(&file.metadata()?);
+            return FileStat::of(&file.metadata()?);
         }
         let found = System.stat(&self.path);
         found
@@ -141,7 +141,7 @@ impl Handle {
     }
 }
 
-impl Stat {
+impl FileStat {
     fn of(about: &Metadata) -> io::Result<Self> {
         if !about.is_file() {
             let what = if about.is_dir() {
@@ -172,29 +172,29 @@ pub fn nanoseconds(time: SystemTime) -> u64 {
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
-impl Disk for System {
-    type File = Handle;
+impl FileSystem for System {
+    type File = FileHandle;
 
-    fn stat(&self, path: &Path) -> io::Result<Stat> {
-        Stat::of(&std::fs::metadata(path)?)
+    fn stat(&self, path: &Path) -> io::Result<FileStat> {
+        FileStat::of(&std::fs::metadata(path)?)
     }
 
-    fn open(&self, path: &Path) -> io::Result<Handle> {
+    fn open(&self, path: &Path) -> io::Result<FileHandle> {
         // Opening a FIFO would block until there is a writer.
         self.stat(path)?;
         let limit = getrlimit(Resource::Nofile).current;
-        Handle::new(path, File::open(path)?, limit.unwrap_or(u64::MAX) / 2)
+        FileHandle::new(path, File::open(path)?, limit.unwrap_or(u64::MAX) / 2)
     }
 
-    fn stat_open(&self, file: &Handle) -> io::Result<Stat> {
+    fn stat_open(&self, file: &FileHandle) -> io::Result<FileStat> {
         file.stat()
     }
 
-    fn read(&self, file: &Handle, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+    fn read(&self, file: &FileHandle, offset: u64, into: &mut [u8]) -> io::Result<usize> {
         file.with(|file| file.read_at(into, offset))
     }
 
-    fn next_data(&self, file: &Handle, offset: u64) -> u64 {
+    fn next_data(&self, file: &FileHandle, offset: u64) -> u64 {
         let next = file.with(
             |file| match rustix::fs::seek(file, SeekFrom::Data(offset)) {
                 // The hole extends to the end of the file.
@@ -230,7 +230,7 @@ mod tests {
         let [path, renamed] = ["app.log", "app.log.1"].map(|name| directory.join(name));
         for (most, is_held) in [(u64::MAX, true), (0, false)] {
             std::fs::write(&path, "one\ntwo\n").unwrap();
-            let handle = Handle::new(&path, File::open(&path).unwrap(), most).unwrap();
+            let handle = FileHandle::new(&path, File::open(&path).unwrap(), most).unwrap();
             assert_eq!(handle.held.is_some(), is_held);
             let mut bytes = [0; 8];
             assert_eq!(System.read(&handle, 4, &mut bytes).unwrap(), 4);

@@ -10,13 +10,13 @@ use std::{
 use encoding_rs::Encoding;
 
 use crate::{
-    Disk, Format, Notice, ReadPosition, Start, Stat, Tailer,
-    archive::{Contents, Fingerprint},
+    FileStat, FileSystem, Format, ReadPosition, Start, TailNotice, Tailer,
+    archive::{FileContents, FileFingerprint},
     lines::{encoding_of, last_end},
-    log::{Next, file_version},
+    log::{EofAction, file_version},
     log_file::{LogFile, begins_with, recognise},
     names::{self, RotatedName},
-    place::{HEAD_BYTES, head_sum, lengths},
+    position::{HEAD_BYTES, head_sum, lengths},
 };
 
 /// Maximum number of directory entries searched for a renamed file.
@@ -39,12 +39,12 @@ const COUNTED_BYTES: usize = 256 << 10;
 struct RotatedFile {
     /// The path relative to the log's directory. It may be in a subdirectory.
     name: PathBuf,
-    stat: Stat,
+    stat: FileStat,
     rotated: RotatedName,
 }
 
 /// A rotated file that was not read to its end.
-struct UnreadFile<D: Disk> {
+struct UnreadFile<D: FileSystem> {
     part: LogFile<D>,
     /// Whether it continues the contents that were read last.
     is_continuation: bool,
@@ -57,7 +57,7 @@ impl RotatedFile {
     }
 }
 
-impl<D: Disk> Tailer<D> {
+impl<D: FileSystem> Tailer<D> {
     /// Opens the first file to read and returns whether there is one.
     pub(crate) fn open(&mut self, now: u64) -> bool {
         let is_archive = self.archive.is_some();
@@ -103,7 +103,7 @@ impl<D: Disk> Tailer<D> {
     }
 
     /// Returns the first file of a new log that was rotated after it appeared.
-    fn begun_before(&self, current: &Stat, now: u64) -> Option<LogFile<D>> {
+    fn begun_before(&self, current: &FileStat, now: u64) -> Option<LogFile<D>> {
         let Start::New { since } = self.start else {
             return None;
         };
@@ -116,8 +116,8 @@ impl<D: Disk> Tailer<D> {
     fn open_at(
         &mut self,
         place: ReadPosition,
-        mut text: Contents<D>,
-        stat: Stat,
+        mut text: FileContents<D>,
+        stat: FileStat,
         now: u64,
     ) -> bool {
         let around = recognise(&mut text, &stat, &place);
@@ -172,7 +172,7 @@ impl<D: Disk> Tailer<D> {
         }
         if place.offset > 0 && !is_older {
             let (path, offset) = (self.path.to_path_buf(), place.offset);
-            self.notices.push(Notice::Gone { path, offset });
+            self.notices.push(TailNotice::Gone { path, offset });
         }
         // Files rotated since then have not been read.
         let after = (place.time, i64::MAX);
@@ -188,7 +188,7 @@ impl<D: Disk> Tailer<D> {
 
     /// Starts on a file that was not read under this path before. Returns `None` if it should be
     /// ignored for now.
-    fn first(&mut self, mut text: Contents<D>, stat: Stat, now: u64) -> Option<LogFile<D>> {
+    fn first(&mut self, mut text: FileContents<D>, stat: FileStat, now: u64) -> Option<LogFile<D>> {
         if self.is_read_by_other(&stat) || self.is_early(&stat, now) {
             return None;
         }
@@ -227,7 +227,11 @@ impl<D: Disk> Tailer<D> {
 
     /// Returns how far the file was read under another name. The contents must match too, because
     /// IDs are reused.
-    fn read_before(&self, text: &mut Contents<D>, stat: &Stat) -> Option<(u64, Fingerprint)> {
+    fn read_before(
+        &self,
+        text: &mut FileContents<D>,
+        stat: &FileStat,
+    ) -> Option<(u64, FileFingerprint)> {
         let place = self.known.place(stat.id)?;
         Some((place.offset, recognise(text, stat, &place)?))
     }
@@ -238,16 +242,16 @@ impl<D: Disk> Tailer<D> {
     /// `may_be_copied`, have the same modification time.
     fn read_in_any_file(
         &self,
-        text: &mut Contents<D>,
-        stat: &Stat,
+        text: &mut FileContents<D>,
+        stat: &FileStat,
         may_be_copied: bool,
-    ) -> Option<(u64, Fingerprint)> {
+    ) -> Option<(u64, FileFingerprint)> {
         let itself = self.read_before(text, stat);
         let head = text.read(0, HEAD_BYTES).unwrap_or_default();
-        let mut places = self.known.texts(head.len() as u64);
+        let mut places = self.known.read_positions(head.len() as u64);
         places.retain(|place| may_be_copied || place.time == stat.modified);
         if head.len() == HEAD_BYTES {
-            places = self.known.texts(head_sum(&head));
+            places = self.known.read_positions(head_sum(&head));
         }
         let elsewhere = places
             .into_iter()
@@ -260,7 +264,7 @@ impl<D: Disk> Tailer<D> {
 
     /// Whether another tailer reads the file because it was renamed from that tailer's path. If two
     /// paths name the same file at once, both are read.
-    fn is_read_by_other(&self, stat: &Stat) -> bool {
+    fn is_read_by_other(&self, stat: &FileStat) -> bool {
         let reader = self.known.reader(stat.id);
         reader.is_some_and(|path| {
             let leads_there =
@@ -272,7 +276,7 @@ impl<D: Disk> Tailer<D> {
     /// Whether the file is compressed, by name and magic bytes, while decompression is disabled.
     /// Its bytes are not text, and if it belongs to a tailed log, its lines were read before
     /// compression.
-    fn is_archive(&mut self, text: &mut Contents<D>, stat: Stat) -> bool {
+    fn is_archive(&mut self, text: &mut FileContents<D>, stat: FileStat) -> bool {
         let name = self.real.file_name().unwrap_or_default().to_string_lossy();
         let (_, format) = names::unpacked(&name);
         let head = text.read(0, 4).unwrap_or_default();
@@ -308,7 +312,7 @@ impl<D: Disk> Tailer<D> {
 
     /// Whether to ignore a new file for now. It may be the copy of a log that is about to be
     /// truncated, or the next file of a log that was rotated several times since its last poll.
-    fn is_early(&self, stat: &Stat, now: u64) -> bool {
+    fn is_early(&self, stat: &FileStat, now: u64) -> bool {
         let since = self.known.seen(stat.id, now);
         let delay = u64::try_from(self.options.initial_delay.as_nanos()).unwrap_or(u64::MAX);
         if now.saturating_sub(since) < delay {
@@ -320,13 +324,13 @@ impl<D: Disk> Tailer<D> {
     }
 
     /// Whether the file has the current contents of a log of which it could be a rotated file.
-    fn is_copy(&self, stat: &Stat) -> bool {
+    fn is_copy(&self, stat: &FileStat) -> bool {
         let mut logs = self.newer();
         logs.any(|log| self.has_text_of(&log, stat) || self.has_same_prefix(&log, stat))
     }
 
     /// Whether the file contains what was read from `log`, which may have been truncated since.
-    fn has_text_of(&self, log: &Path, stat: &Stat) -> bool {
+    fn has_text_of(&self, log: &Path, stat: &FileStat) -> bool {
         let progress = self.disk.stat(log).ok();
         let progress = progress.and_then(|about| self.known.progress(about.id));
         let opened = self.open_file(&self.real, self.options.format);
@@ -337,7 +341,7 @@ impl<D: Disk> Tailer<D> {
             })
     }
 
-    fn has_same_prefix(&self, log: &Path, stat: &Stat) -> bool {
+    fn has_same_prefix(&self, log: &Path, stat: &FileStat) -> bool {
         let opened = [log, &self.real].map(|path| self.open_file(path, None));
         match opened {
             [Ok((mut log, about)), Ok((mut own, _))] => {
@@ -387,7 +391,11 @@ impl<D: Disk> Tailer<D> {
         found.collect()
     }
 
-    fn open_older(&self, name: &Path, format: Option<Format>) -> Option<(Contents<D>, Stat)> {
+    fn open_older(
+        &self,
+        name: &Path,
+        format: Option<Format>,
+    ) -> Option<(FileContents<D>, FileStat)> {
         let path = self.real.with_file_name(name);
         self.open_file(&path, format).ok()
     }
@@ -456,7 +464,7 @@ impl<D: Disk> Tailer<D> {
         &self,
         place: &ReadPosition,
         times: RangeInclusive<u64>,
-        text: &mut Contents<D>,
+        text: &mut FileContents<D>,
         now: u64,
     ) -> Option<LogFile<D>> {
         self.copy_that(place, times, now, |copy| {
@@ -469,9 +477,9 @@ impl<D: Disk> Tailer<D> {
     }
 
     /// Returns the file to read after the current one.
-    pub(crate) fn next(&mut self, found: Option<Stat>, now: u64) -> Next<D> {
+    pub(crate) fn next(&mut self, found: Option<FileStat>, now: u64) -> EofAction<D> {
         let Some(part) = &self.part else {
-            return Next::Nothing;
+            return EofAction::Nothing;
         };
         let (end, place) = (part.end(), part.place());
         let is_removed = part.stat.links == 0;
@@ -494,7 +502,7 @@ impl<D: Disk> Tailer<D> {
             is_continuation,
         }) = held.or(between)
         {
-            return Next::Part {
+            return EofAction::Part {
                 part: Box::new(part),
                 is_current: false,
                 is_continuation,
@@ -507,12 +515,12 @@ impl<D: Disk> Tailer<D> {
             None => self.open_file(&self.path, self.options.format),
         };
         let (mut text, stat) = match opened {
-            Ok((_, stat)) if stat.size == 0 => return Next::Nothing,
+            Ok((_, stat)) if stat.size == 0 => return EofAction::Nothing,
             Ok(opened) => opened,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Next::Nothing,
+            Err(error) if error.kind() == ErrorKind::NotFound => return EofAction::Nothing,
             Err(error) => {
                 self.report_error(&error);
-                return Next::Wait;
+                return EofAction::Wait;
             }
         };
         // A short log was rewritten entirely.
@@ -522,19 +530,19 @@ impl<D: Disk> Tailer<D> {
             && let Ok(Some(around)) = text.around(place.offset)
         {
             let start = Some((place.offset, around));
-            return Next::Part {
+            return EofAction::Part {
                 part: Box::new(LogFile::new(text, stat, self.next_encoding(), start, now)),
                 is_current: true,
                 is_continuation: true,
             };
         }
         match self.first(text, stat, now) {
-            Some(part) => Next::Part {
+            Some(part) => EofAction::Part {
                 part: Box::new(part),
                 is_current: true,
                 is_continuation: false,
             },
-            None => Next::Wait,
+            None => EofAction::Wait,
         }
     }
 
@@ -635,12 +643,12 @@ impl<D: Disk> Tailer<D> {
 }
 
 /// Returns the offset of `place` if the file contains everything that was read up to `end`.
-fn after<D: Disk>(
-    text: &mut Contents<D>,
-    stat: &Stat,
+fn after<D: FileSystem>(
+    text: &mut FileContents<D>,
+    stat: &FileStat,
     end: &ReadPosition,
     place: &ReadPosition,
-) -> Option<(u64, Fingerprint)> {
+) -> Option<(u64, FileFingerprint)> {
     recognise(text, stat, end)?;
     Some((place.offset, text.around(place.offset).ok()??))
 }
@@ -652,14 +660,14 @@ fn holds_rotated_files(directory: &Path) -> bool {
 }
 
 /// Whether the file can be that of the position. A file created later only reuses the inode.
-fn is_file_of(stat: &Stat, place: &ReadPosition) -> bool {
+fn is_file_of(stat: &FileStat, place: &ReadPosition) -> bool {
     let is_younger = stat.born.is_some_and(|born| born > place.time);
     stat.id == place.file && (place.time == 0 || !is_younger)
 }
 
 /// Converts another agent's position in a compressed file to an offset. Most agents count lines
 /// there, so a number that does not fall after a newline is taken as a line count.
-fn decompressed_offset<D: Disk>(text: &mut Contents<D>, number: u64) -> u64 {
+fn decompressed_offset<D: FileSystem>(text: &mut FileContents<D>, number: u64) -> u64 {
     let before = number.checked_sub(1).map(|at| text.read(at, 1));
     if before.is_none_or(|byte| byte.is_ok_and(|byte| byte == b"\n")) {
         return number;
@@ -680,9 +688,9 @@ fn decompressed_offset<D: Disk>(text: &mut Contents<D>, number: u64) -> u64 {
 }
 
 /// Returns the end of the last complete line, so that reading does not start mid-line.
-fn last_line<D: Disk>(
-    text: &mut Contents<D>,
-    stat: &Stat,
+fn last_line<D: FileSystem>(
+    text: &mut FileContents<D>,
+    stat: &FileStat,
     default_encoding: &'static Encoding,
 ) -> u64 {
     let Ok(head) = text.read(0, lengths(stat.size).0.min(HEAD_BYTES)) else {

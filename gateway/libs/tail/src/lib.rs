@@ -9,22 +9,22 @@
 //! device numbers change. Together they let a log resume after it was renamed, compressed, copied
 //! and truncated, or rewritten, without mistaking another file for it.
 //!
-//! Nothing here sleeps, and all filesystem access goes through [`Disk`], so that `tests/simulation`
+//! Nothing here sleeps, and all filesystem access goes through [`FileSystem`], so that `tests/simulation`
 //! can replay years of rotations.
 
 mod archive;
 mod disk;
 mod find;
-mod known;
 mod lines;
 mod log;
 mod log_file;
 mod names;
-mod place;
+mod position;
+mod registry;
 
 pub use archive::Format;
-pub use disk::{Disk, Handle, Stat, System, nanoseconds};
-pub use known::{FileRegistry, LEFT_MAX};
+pub use disk::{FileHandle, FileStat, FileSystem, System, nanoseconds};
 pub use lines::LINE_BYTES_MAX;
-pub use log::{Line, Notice, Options, Start, Tailer};
-pub use place::ReadPosition;
+pub use log::{Line, Options, Start, TailNotice, Tailer};
+pub use position::ReadPosition;
+pub use registry::{FileRegistry, LEFT_MAX};

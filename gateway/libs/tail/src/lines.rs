@@ -4,8 +4,8 @@ use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use memchr::memchr;
 
 use crate::{
-    archive::Fingerprint,
-    place::{self, HEAD_BYTES, TAIL_BYTES},
+    archive::FileFingerprint,
+    position::{self, HEAD_BYTES, TAIL_BYTES},
 };
 
 /// The default length in bytes above which a line is split.
@@ -77,7 +77,7 @@ impl LineSplitter {
     pub(crate) fn from(
         default_encoding: &'static Encoding,
         offset: u64,
-        around: Fingerprint,
+        around: FileFingerprint,
     ) -> Self {
         let mut lines = Self::new(default_encoding);
         if offset == 0 {
@@ -124,10 +124,10 @@ impl LineSplitter {
 
     fn sum(&self, at: usize, offset: u64) -> u64 {
         let head = self.head_sum.unwrap_or_else(|| {
-            let (length, _) = place::lengths(offset);
-            place::head_sum(&self.head[..length.min(self.head.len())])
+            let (length, _) = position::lengths(offset);
+            position::head_sum(&self.head[..length.min(self.head.len())])
         });
-        place::sum(head, &self.buffer[at.saturating_sub(TAIL_BYTES)..at])
+        position::sum(head, &self.buffer[at.saturating_sub(TAIL_BYTES)..at])
     }
 
     fn extend_head(&mut self, bytes: &[u8]) {
@@ -142,7 +142,7 @@ impl LineSplitter {
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.extend_head(bytes);
         if self.head_sum.is_none() && self.offset >= HEAD_BYTES as u64 {
-            self.head_sum = Some(place::head_sum(&self.head));
+            self.head_sum = Some(position::head_sum(&self.head));
             self.head = Vec::new();
         }
         let done = self.start.saturating_sub(TAIL_BYTES);
@@ -299,7 +299,7 @@ impl LineSplitter {
         self.looked = next;
         let (before, text, _) = self.last;
         let sum = self.sum(self.start, self.offset);
-        let last = place::line_between(before, text, self.offset);
+        let last = position::line_between(before, text, self.offset);
         self.last = (self.offset, sum, last);
         (line, self.last)
     }
@@ -446,7 +446,7 @@ mod tests {
         assert_eq!((line.as_str(), end), ("two", (1 << 40) + 4));
         let head = [b"one\n".as_slice(), &[0; HEAD_BYTES - 4]].concat();
         let tail = [&[0; TAIL_BYTES - 4], b"two\n".as_slice()].concat();
-        assert_eq!(sum, place::sum(place::head_sum(&head), &tail));
+        assert_eq!(sum, position::sum(position::head_sum(&head), &tail));
     }
 
     #[test]

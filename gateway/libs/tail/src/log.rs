@@ -12,9 +12,9 @@ use std::{
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 
 use crate::{
-    Disk, FileRegistry, Format, ReadPosition, Stat,
-    archive::Contents,
-    log_file::{LogFile, Progress},
+    FileRegistry, FileStat, FileSystem, Format, ReadPosition,
+    archive::FileContents,
+    log_file::{LogFile, ReadProgress},
 };
 
 /// Maximum number of files that one call advances through, so that other logs get their turn.
@@ -74,7 +74,7 @@ pub struct Line {
 
 /// A problem to report to the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum TailNotice {
     /// A file cannot be opened or read. Reported once until it becomes readable.
     Unreadable { path: PathBuf, why: String },
     /// A file was truncated before it was fully read, and there is no copy.
@@ -87,7 +87,7 @@ pub enum Notice {
 type FileVersion = Option<(u64, u64)>;
 
 /// What follows the end of a file.
-pub(crate) enum Next<D: Disk> {
+pub(crate) enum EofAction<D: FileSystem> {
     /// Another file.
     Part {
         part: Box<LogFile<D>>,
@@ -102,7 +102,7 @@ pub(crate) enum Next<D: Disk> {
 }
 
 /// Tails the log at one path.
-pub struct Tailer<D: Disk> {
+pub struct Tailer<D: FileSystem> {
     pub(crate) disk: Arc<D>,
     pub(crate) known: Arc<FileRegistry>,
     pub(crate) options: Options,
@@ -113,7 +113,7 @@ pub struct Tailer<D: Disk> {
     /// The file being read.
     pub(crate) part: Option<LogFile<D>>,
     /// Files that have appeared at the path in the meantime, oldest first.
-    pub(crate) held: VecDeque<(Contents<D>, Stat)>,
+    pub(crate) held: VecDeque<(FileContents<D>, FileStat)>,
     /// Finished files that may still receive late writes, oldest first.
     late: VecDeque<LogFile<D>>,
     /// The file at the path when the last search for a successor found nothing.
@@ -128,10 +128,10 @@ pub struct Tailer<D: Disk> {
     looked: u64,
     left: Vec<ReadPosition>,
     last_error: Option<ErrorKind>,
-    pub(crate) notices: Vec<Notice>,
+    pub(crate) notices: Vec<TailNotice>,
 }
 
-impl<D: Disk> Tailer<D> {
+impl<D: FileSystem> Tailer<D> {
     /// Creates a tailer for `path`.
     #[must_use]
     pub fn new(
@@ -182,7 +182,7 @@ impl<D: Disk> Tailer<D> {
     }
 
     /// Returns the notices since the last call.
-    pub fn take_notices(&mut self) -> Vec<Notice> {
+    pub fn take_notices(&mut self) -> Vec<TailNotice> {
         std::mem::take(&mut self.notices)
     }
 
@@ -266,7 +266,7 @@ impl<D: Disk> Tailer<D> {
 
     /// Opens the new file at the path while the previous one is still being read, because it may be
     /// gone by its turn.
-    fn hold(&mut self, found: Stat) {
+    fn hold(&mut self, found: FileStat) {
         let is_held = self
             .held
             .back()
@@ -282,10 +282,10 @@ impl<D: Disk> Tailer<D> {
         &self,
         path: &Path,
         format: Option<Format>,
-    ) -> io::Result<(Contents<D>, Stat)> {
+    ) -> io::Result<(FileContents<D>, FileStat)> {
         let file = self.disk.open(path)?;
         let stat = self.disk.stat_open(&file)?;
-        Ok((Contents::new(self.disk.clone(), file, format), stat))
+        Ok((FileContents::new(self.disk.clone(), file, format), stat))
     }
 
     /// Returns the next lines, which may be none.
@@ -309,10 +309,10 @@ impl<D: Disk> Tailer<D> {
                 continue;
             }
             let mut lines = match part.read(&self.disk, now) {
-                Ok(Progress::Lines(lines)) => lines,
-                Ok(Progress::End) if part.may_be_late(now) => Vec::new(),
-                Ok(Progress::End) => part.rest(),
-                Ok(Progress::CutOff) | Err(_) => continue,
+                Ok(ReadProgress::Lines(lines)) => lines,
+                Ok(ReadProgress::End) if part.may_be_late(now) => Vec::new(),
+                Ok(ReadProgress::End) => part.rest(),
+                Ok(ReadProgress::CutOff) | Err(_) => continue,
             };
             if !lines.is_empty() && part.stat.links > 0 {
                 let place = part.place();
@@ -341,16 +341,16 @@ impl<D: Disk> Tailer<D> {
                 break;
             };
             let read = part.read(&self.disk, now);
-            if matches!(read, Ok(Progress::Lines(_))) {
+            if matches!(read, Ok(ReadProgress::Lines(_))) {
                 self.known.read(part.end());
             }
-            if part.is_current() && matches!(read, Ok(Progress::Lines(_) | Progress::End)) {
+            if part.is_current() && matches!(read, Ok(ReadProgress::Lines(_) | ReadProgress::End)) {
                 self.known.settle(&self.real, self.looked);
             }
             let (lines, is_continuation) = match read {
-                Ok(Progress::Lines(lines)) => (lines, false),
-                Ok(Progress::CutOff) => (self.restart(now), true),
-                Ok(Progress::End) => self.advance(now),
+                Ok(ReadProgress::Lines(lines)) => (lines, false),
+                Ok(ReadProgress::CutOff) => (self.restart(now), true),
+                Ok(ReadProgress::End) => self.advance(now),
                 Err(error) => {
                     // Report the error unless reopening may fix it.
                     if !self.reopen(&error) {
@@ -495,15 +495,15 @@ impl<D: Disk> Tailer<D> {
         };
         let is_removed = part.stat.links == 0;
         let (next, is_continuation) = match self.next(found, now) {
-            Next::Part {
+            EofAction::Part {
                 part,
                 is_current,
                 is_continuation,
             } => (Some((part, is_current)), is_continuation),
-            Next::Wait => return (Vec::new(), false),
-            Next::Nothing if is_removed => (None, false),
+            EofAction::Wait => return (Vec::new(), false),
+            EofAction::Nothing if is_removed => (None, false),
             // The writer may not have noticed the rename yet.
-            Next::Nothing => {
+            EofAction::Nothing => {
                 self.looked_for = Some(file_version(found));
                 return (Vec::new(), false);
             }
@@ -573,7 +573,7 @@ impl<D: Disk> Tailer<D> {
         }
         if part.has_lost() {
             let (path, offset) = (self.path.to_path_buf(), part.end().offset);
-            self.notices.push(Notice::CutOff { path, offset });
+            self.notices.push(TailNotice::CutOff { path, offset });
         }
         let rest = part.rest();
         part.restart(default_encoding, None);
@@ -585,17 +585,17 @@ impl<D: Disk> Tailer<D> {
     pub(crate) fn report_error(&mut self, error: &io::Error) {
         if self.last_error.replace(error.kind()) != Some(error.kind()) {
             let (path, why) = (self.path.to_path_buf(), error.to_string());
-            self.notices.push(Notice::Unreadable { path, why });
+            self.notices.push(TailNotice::Unreadable { path, why });
         }
     }
 }
 
 /// Reduces metadata to the fields that reveal a new file at a path.
-pub(crate) fn file_version(found: Option<Stat>) -> FileVersion {
+pub(crate) fn file_version(found: Option<FileStat>) -> FileVersion {
     found.map(|stat| (stat.id, stat.modified))
 }
 
-impl fmt::Display for Notice {
+impl fmt::Display for TailNotice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unreadable { path, why } => write!(f, "failed to read {}: {why}", path.display()),

@@ -5,10 +5,10 @@ use std::{io, sync::Arc, time::Duration};
 use encoding_rs::Encoding;
 
 use crate::{
-    Disk, Line, ReadPosition, Stat,
-    archive::{Contents, Fingerprint},
+    FileStat, FileSystem, Line, ReadPosition,
+    archive::{FileContents, FileFingerprint},
     lines::{ContentPosition, LineSplitter, SplitLine},
-    place,
+    position,
 };
 
 /// Number of bytes read at once.
@@ -36,11 +36,11 @@ const MARKS_MAX: usize = 32;
 const MARKS_AT_ONCE: usize = 8;
 
 /// A file and its read progress.
-pub(crate) struct LogFile<D: Disk> {
-    pub(crate) text: Contents<D>,
+pub(crate) struct LogFile<D: FileSystem> {
+    pub(crate) text: FileContents<D>,
     pub(crate) lines: LineSplitter,
     /// The metadata at the last poll.
-    pub(crate) stat: Stat,
+    pub(crate) stat: FileStat,
     /// When that metadata was first seen.
     changed: u64,
     /// The modification time at which the contents were last verified.
@@ -70,20 +70,20 @@ pub(crate) struct LogFile<D: Disk> {
 }
 
 /// The result of a read.
-pub(crate) enum Progress {
+pub(crate) enum ReadProgress {
     Lines(Vec<Line>),
     End,
     /// The contents up to the position are gone.
     CutOff,
 }
 
-impl<D: Disk> LogFile<D> {
+impl<D: FileSystem> LogFile<D> {
     /// Starts reading at `start`, or at the beginning.
     pub(crate) fn new(
-        text: Contents<D>,
-        stat: Stat,
+        text: FileContents<D>,
+        stat: FileStat,
         default_encoding: &'static Encoding,
-        start: Option<(u64, Fingerprint)>,
+        start: Option<(u64, FileFingerprint)>,
         now: u64,
     ) -> Self {
         Self {
@@ -110,7 +110,7 @@ impl<D: Disk> LogFile<D> {
     }
 
     /// Updates the file's metadata.
-    pub(crate) fn update_stat(&mut self, stat: Stat, now: u64) {
+    pub(crate) fn update_stat(&mut self, stat: FileStat, now: u64) {
         if (stat.size, stat.modified) != (self.stat.size, self.stat.modified) {
             self.changed = now;
         }
@@ -201,7 +201,7 @@ impl<D: Disk> LogFile<D> {
     }
 
     /// Converts split lines to [`Line`]s and remembers some of their ends.
-    fn take(&mut self, found: Vec<SplitLine>) -> Vec<Line> {
+    fn finish_lines(&mut self, found: Vec<SplitLine>) -> Vec<Line> {
         let mut is_first = !found.is_empty() && !std::mem::replace(&mut self.has_begun, true);
         let lines = found.into_iter().map(|(mut text, end)| {
             let has_carriage_return = text.ends_with('\r');
@@ -231,8 +231,8 @@ impl<D: Disk> LogFile<D> {
     /// at the match.
     pub(crate) fn kept(
         &mut self,
-        other: Option<(&mut Contents<D>, &Stat)>,
-    ) -> Option<(u64, Fingerprint)> {
+        other: Option<(&mut FileContents<D>, &FileStat)>,
+    ) -> Option<(u64, FileFingerprint)> {
         let (end, place, is_cut) = (self.end(), self.place(), self.is_cut);
         let (text, stat) = other.unwrap_or((&mut self.text, &self.stat));
         let places = self
@@ -255,7 +255,7 @@ impl<D: Disk> LogFile<D> {
     pub(crate) fn restart(
         &mut self,
         default_encoding: &'static Encoding,
-        start: Option<(u64, Fingerprint)>,
+        start: Option<(u64, FileFingerprint)>,
     ) {
         self.text.rest();
         let bytes_max = self.lines.bytes_max();
@@ -279,7 +279,7 @@ impl<D: Disk> LogFile<D> {
     /// Returns the incomplete last line, once no more data will arrive.
     pub(crate) fn rest(&mut self) -> Vec<Line> {
         let found = self.lines.rest().into_iter().collect();
-        self.take(found)
+        self.finish_lines(found)
     }
 
     /// Returns how many of `bytes` are data. Some programs preallocate a file and fill it from the
@@ -308,14 +308,14 @@ impl<D: Disk> LogFile<D> {
     }
 
     /// Reads the next lines.
-    pub(crate) fn read(&mut self, disk: &Arc<D>, now: u64) -> io::Result<Progress> {
+    pub(crate) fn read(&mut self, disk: &Arc<D>, now: u64) -> io::Result<ReadProgress> {
         self.update_stat(disk.stat_open(self.text.file())?, now);
         let is_compressed = self.text.is_compressed();
         if self.is_done() || is_compressed && !self.is_quiet(now) {
-            return Ok(Progress::End);
+            return Ok(ReadProgress::End);
         }
         if self.is_weak() && self.is_cut {
-            return Ok(Progress::CutOff);
+            return Ok(ReadProgress::CutOff);
         }
         loop {
             self.lines.pass_zeros(self.hole_end);
@@ -337,7 +337,7 @@ impl<D: Disk> LogFile<D> {
             let bytes =
                 read.inspect_err(|_| self.done = Some((self.stat.size, self.stat.modified)))?;
             let Some(new) = bytes.strip_prefix(again) else {
-                return Ok(Progress::CutOff);
+                return Ok(ReadProgress::CutOff);
             };
             let new = &new[..self.written(end, new)?];
             self.modified = self.stat.modified;
@@ -345,20 +345,23 @@ impl<D: Disk> LogFile<D> {
                 self.done = Some((self.stat.size, self.stat.modified));
                 self.lines.shrink();
                 self.text.rest();
-                return Ok(Progress::End);
+                return Ok(ReadProgress::End);
             }
             self.lines.push(new);
             let found = std::iter::from_fn(|| self.lines.next());
             let found: Vec<SplitLine> = found.collect();
             if !found.is_empty() {
-                return Ok(Progress::Lines(self.take(found)));
+                return Ok(ReadProgress::Lines(self.finish_lines(found)));
             }
         }
     }
 }
 
 /// Returns the end of the NUL run at `offset` and whether it is the end of the file.
-fn zeros_end<D: Disk>(text: &mut Contents<D>, mut offset: u64) -> io::Result<(u64, bool)> {
+fn zeros_end<D: FileSystem>(
+    text: &mut FileContents<D>,
+    mut offset: u64,
+) -> io::Result<(u64, bool)> {
     loop {
         let bytes = text.read(offset, SCANNED_BYTES)?;
         let zeros = bytes.iter().take_while(|byte| **byte == 0).count();
@@ -371,9 +374,9 @@ fn zeros_end<D: Disk>(text: &mut Contents<D>, mut offset: u64) -> io::Result<(u6
 }
 
 /// Whether `text` starts with the first `size` bytes of `other`.
-pub(crate) fn begins_with<D: Disk>(
-    text: &mut Contents<D>,
-    other: &mut Contents<D>,
+pub(crate) fn begins_with<D: FileSystem>(
+    text: &mut FileContents<D>,
+    other: &mut FileContents<D>,
     size: u64,
 ) -> bool {
     let around = [text.around(size), other.around(size)];
@@ -384,17 +387,17 @@ pub(crate) fn begins_with<D: Disk>(
 }
 
 /// Returns the bytes that identify `place` if the file's contents match it.
-pub(crate) fn recognise<D: Disk>(
-    text: &mut Contents<D>,
-    stat: &Stat,
+pub(crate) fn recognise<D: FileSystem>(
+    text: &mut FileContents<D>,
+    stat: &FileStat,
     place: &ReadPosition,
-) -> Option<Fingerprint> {
+) -> Option<FileFingerprint> {
     let is_too_short = !text.is_compressed() && stat.size < place.offset;
     if is_too_short || place.text == 0 && place.file != stat.id {
         return None;
     }
     let mut around = text.around(place.offset).ok()??;
     around.line = place.line;
-    let sum = place::sum(place::head_sum(&around.head), &around.tail);
+    let sum = position::sum(position::head_sum(&around.head), &around.tail);
     (place.text == 0 || sum == place.text).then_some(around)
 }

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use protos::{Attribute, DataPoint, LogRecord, Metric, Resource, pprof, prometheus, resources};
-use ui::{Call, Content, Line, Profile, Sample, Span};
+use ui::{BatchContent, CallNode, LogLine, ProfileView, SampleView, SpanView};
 
 use crate::batch::{Batch, Codec, Loki, Otlp, Payload, Prometheus, Pyroscope};
 
@@ -25,14 +25,14 @@ const GZIP: &[u8] = b"\x1f\x8b";
 type Labels = Vec<(String, String)>;
 
 /// Converts a batch to an entry of the live view.
-pub(super) fn decode(batch: &Batch, at: SystemTime) -> ui::Batch {
+pub(super) fn decode(batch: &Batch, at: SystemTime) -> ui::BatchView {
     let content = match &batch.payload {
         Payload::Otlp(otlp) => open(otlp),
-        Payload::Prometheus(series) => Content::Samples(samples(series)),
-        Payload::Loki(loki) => Content::Lines(lines(loki)),
-        Payload::Pyroscope(profiles) => Content::Profiles(self::profiles(profiles)),
+        Payload::Prometheus(series) => BatchContent::Samples(samples(series)),
+        Payload::Loki(loki) => BatchContent::Lines(lines(loki)),
+        Payload::Pyroscope(profiles) => BatchContent::Profiles(self::profiles(profiles)),
     };
-    ui::Batch {
+    ui::BatchView {
         at,
         tenant: batch.context.tenant.to_string(),
         signal: batch.signal().to_string(),
@@ -41,26 +41,26 @@ pub(super) fn decode(batch: &Batch, at: SystemTime) -> ui::Batch {
     }
 }
 
-fn open(otlp: &Otlp) -> Content {
+fn open(otlp: &Otlp) -> BatchContent {
     if otlp.frame().plain_length > BYTES_MAX {
-        return Content::Hidden("too large to be shown".to_owned());
+        return BatchContent::Hidden("too large to be shown".to_owned());
     }
     let body = match otlp.bytes() {
         Ok(body) => body,
-        Err(error) => return Content::Hidden(error.to_string()),
+        Err(error) => return BatchContent::Hidden(error.to_string()),
     };
     let entries = resources(&body).flat_map(|resource| {
         let entries = resource.scopes().flat_map(|scope| scope.entries());
         entries.map(move |entry| (resource, entry))
     });
     match otlp.signal() {
-        protos::Signal::Logs => Content::Lines(
+        protos::Signal::Logs => BatchContent::Lines(
             entries
                 .take(SHOWN)
                 .map(|(of, entry)| record(of, LogRecord::new(entry)))
                 .collect(),
         ),
-        protos::Signal::Traces => Content::Spans(
+        protos::Signal::Traces => BatchContent::Spans(
             entries
                 .take(SHOWN)
                 .map(|(of, entry)| span(of, protos::Span::new(entry)))
@@ -73,17 +73,17 @@ fn open(otlp: &Otlp) -> Content {
                     .points()
                     .map(move |point| self::point(of, metric, point))
             });
-            Content::Samples(points.take(SHOWN).collect())
+            BatchContent::Samples(points.take(SHOWN).collect())
         }
     }
 }
 
-fn record(resource: Resource<'_>, record: LogRecord<'_>) -> Line {
+fn record(resource: Resource<'_>, record: LogRecord<'_>) -> LogLine {
     let time = match record.time_unix_nano() {
         0 => record.observed_time_unix_nano(),
         time => time,
     };
-    Line {
+    LogLine {
         time,
         severity: record.severity_text().to_owned(),
         text: short(&record.body().to_text()),
@@ -91,12 +91,12 @@ fn record(resource: Resource<'_>, record: LogRecord<'_>) -> Line {
     }
 }
 
-fn span(resource: Resource<'_>, span: protos::Span<'_>) -> Span {
+fn span(resource: Resource<'_>, span: protos::Span<'_>) -> SpanView {
     /// The OTLP status code of a failed span.
     const ERROR: i32 = 2;
     let service = resource.attribute("service.name");
     let service = service.map(|service| service.to_text().into_owned());
-    Span {
+    SpanView {
         trace: hex(span.trace_id()),
         id: hex(span.span_id()),
         parent: hex(span.parent_span_id()),
@@ -109,8 +109,8 @@ fn span(resource: Resource<'_>, span: protos::Span<'_>) -> Span {
     }
 }
 
-fn point(resource: Resource<'_>, metric: Metric<'_>, point: DataPoint<'_>) -> Sample {
-    Sample {
+fn point(resource: Resource<'_>, metric: Metric<'_>, point: DataPoint<'_>) -> SampleView {
+    SampleView {
         time: point.time_unix_nano(),
         name: metric.name().to_owned(),
         value: match point.number() {
@@ -134,13 +134,13 @@ fn sum(point: &DataPoint<'_>) -> String {
     format!("count {count}, sum {sum}")
 }
 
-fn samples(series: &Prometheus) -> Vec<Sample> {
+fn samples(series: &Prometheus) -> Vec<SampleView> {
     let body = series.body();
     let all = prometheus::series(body).flat_map(|series| {
         let sample = move |milliseconds: i64, value: String| {
             let labels = series.labels();
             let others = labels.iter().filter(|(name, _)| *name != prometheus::NAME);
-            Sample {
+            SampleView {
                 time: u64::try_from(milliseconds)
                     .unwrap_or_default()
                     .saturating_mul(1_000_000),
@@ -168,7 +168,7 @@ fn samples(series: &Prometheus) -> Vec<Sample> {
     all.take(SHOWN).collect()
 }
 
-fn lines(loki: &Loki) -> Vec<Line> {
+fn lines(loki: &Loki) -> Vec<LogLine> {
     let entries = loki.streams().iter().flat_map(|stream| {
         let entries = stream.entries.iter();
         entries.map(move |entry| (&stream.labels, entry))
@@ -177,7 +177,7 @@ fn lines(loki: &Loki) -> Vec<Line> {
         let metadata = entry.metadata.iter();
         let metadata = metadata.map(|(name, value)| (name.as_str(), value.as_str()));
         let labels = labels.iter().chain(metadata);
-        Line {
+        LogLine {
             time: u64::try_from(entry.timestamp_nanoseconds).unwrap_or_default(),
             severity: String::new(),
             text: short(&entry.line),
@@ -189,7 +189,7 @@ fn lines(loki: &Loki) -> Vec<Line> {
     entries.take(SHOWN).map(line).collect()
 }
 
-fn profiles(profiles: &Pyroscope) -> Vec<Profile> {
+fn profiles(profiles: &Pyroscope) -> Vec<ProfileView> {
     let profile = |profile: &crate::batch::Profile| {
         let bytes = profile.content.bytes();
         let codec = if bytes.starts_with(GZIP) {
@@ -198,18 +198,18 @@ fn profiles(profiles: &Pyroscope) -> Vec<Profile> {
             Codec::Identity
         };
         let labels = profile.labels.iter();
-        let shown = Profile {
+        let shown = ProfileView {
             labels: labels
                 .map(|(name, value)| (name.to_owned(), short(value)))
                 .collect(),
             size: bytes.len() as u64,
-            ..Profile::default()
+            ..ProfileView::default()
         };
         let Ok(plain) = codec.inflate(bytes, BYTES_MAX, &mut |_| Ok(())) else {
             return shown;
         };
         match pprof::flame_graph(&plain.bytes) {
-            Ok(flame_graph) => Profile {
+            Ok(flame_graph) => ProfileView {
                 kind: flame_graph.kind.to_owned(),
                 unit: flame_graph.unit.to_owned(),
                 whole: call(&flame_graph.whole),
@@ -227,8 +227,8 @@ fn profiles(profiles: &Pyroscope) -> Vec<Profile> {
         .collect()
 }
 
-fn call(flame: &pprof::FlameNode<'_>) -> Call {
-    Call {
+fn call(flame: &pprof::FlameNode<'_>) -> CallNode {
+    CallNode {
         name: short(flame.name),
         value: flame.value,
         calls: flame.calls.iter().map(call).collect(),
@@ -259,7 +259,7 @@ mod tests {
     use super::*;
     use crate::batch::Context;
 
-    fn shown(signal: protos::Signal, request: &serde_json::Value) -> Content {
+    fn shown(signal: protos::Signal, request: &serde_json::Value) -> BatchContent {
         let text = request.to_string();
         let budget = protos::Budget::for_bodies(text.len() as u64);
         let body = protos::json::to_protobuf(signal, text.as_bytes(), &budget).unwrap();
@@ -278,7 +278,7 @@ mod tests {
         let span = json!({ "traceId": "0a".repeat(16), "spanId": "0b".repeat(8), "name": "GET", "startTimeUnixNano": "5",
             "endTimeUnixNano": "9", "status": { "code": 2 }, "attributes": attribute("route", "/") });
         let request = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": [span] }] }] });
-        let Content::Spans(spans) = shown(protos::Signal::Traces, &request) else {
+        let BatchContent::Spans(spans) = shown(protos::Signal::Traces, &request) else {
             panic!("no spans");
         };
         let span = &spans[0];
@@ -292,7 +292,7 @@ mod tests {
         let point = json!({ "timeUnixNano": "7", "count": "4", "sum": 1.5, "bucketCounts": ["4"], "explicitBounds": [] });
         let metric = json!({ "name": "took", "histogram": { "dataPoints": [point] } });
         let request = json!({ "resourceMetrics": [{ "resource": resource, "scopeMetrics": [{ "metrics": [metric] }] }] });
-        let Content::Samples(samples) = shown(protos::Signal::Metrics, &request) else {
+        let BatchContent::Samples(samples) = shown(protos::Signal::Metrics, &request) else {
             panic!("no samples");
         };
         assert_eq!(

@@ -2,7 +2,7 @@
 
 use axum::{extract::Query, response::Response};
 use serde::Deserialize;
-use ui::{Cluster, Member, OwnerQuery, TenantHolder, TraceOwner};
+use ui::{ClusterPage, MemberRow, OwnerQuery, TenantHolder, TraceOwner};
 
 use super::PageRequest;
 use crate::{
@@ -13,23 +13,23 @@ use crate::{
 };
 
 #[derive(Deserialize)]
-pub(super) struct Search {
+pub(super) struct SearchQuery {
     /// A trace ID or a tenant.
     #[serde(default)]
     q: String,
 }
 
-pub(super) async fn page(visit: PageRequest, Query(search): Query<Search>) -> Response {
+pub(super) async fn page(visit: PageRequest, Query(search): Query<SearchQuery>) -> Response {
     let standing = visit.app.services().tier().standing();
     let mut cluster = standing.map(cluster);
     if let Some(cluster) = &mut cluster {
         cluster.sought = seek(&visit.app, search.q.trim()).await;
     }
-    visit.answer(Cluster::render(cluster.as_ref(), &visit.frame))
+    visit.answer(ClusterPage::render(cluster.as_ref(), &visit.frame))
 }
 
-fn cluster(standing: ClusterStatus) -> Cluster {
-    Cluster {
+fn cluster(standing: ClusterStatus) -> ClusterPage {
+    ClusterPage {
         faults: faults(&standing),
         remarks: remarks(&standing),
         name: standing.cluster,
@@ -117,8 +117,8 @@ fn remarks(standing: &ClusterStatus) -> Vec<String> {
     }
 }
 
-fn member(peer: Peer) -> Member {
-    Member {
+fn member(peer: Peer) -> MemberRow {
+    MemberRow {
         name: peer.name,
         address: peer.addr,
         is_self: peer.is_self,

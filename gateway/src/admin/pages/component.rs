@@ -7,22 +7,22 @@ use axum::{
     response::Response,
 };
 use serde::Deserialize;
-use ui::{ComponentDetails, HealthChange, Neighbour, Source};
+use ui::{ComponentDetails, HealthChange, RelatedComponent, SourceExcerpt};
 
 use super::{
-    PageRequest, Wait, overview::destinations, owner, state, value::statements, with_remote,
+    PageRequest, StallReason, overview::destinations, owner, state, value::statements, with_remote,
 };
 use crate::{
     admin::redact,
     app::App,
     batch::Signal,
-    graph::{Health, HealthState, NodeView, Written},
+    graph::{BlockSource, Health, HealthState, NodeView},
     ledger::Account,
     reference,
 };
 
 #[derive(Deserialize)]
-pub(super) struct Search {
+pub(super) struct SearchQuery {
     /// Search terms for the component's debug information.
     #[serde(default)]
     q: String,
@@ -31,7 +31,7 @@ pub(super) struct Search {
 pub(super) async fn page(
     visit: PageRequest,
     Path(id): Path<String>,
-    Query(search): Query<Search>,
+    Query(search): Query<SearchQuery>,
 ) -> Response {
     let app = &visit.app;
     let engine = app.graph_of(&id);
@@ -81,11 +81,11 @@ pub(super) async fn page(
     visit.answer(details.render(&visit.frame))
 }
 
-fn source(block: Option<Written>, name: &str) -> Source {
-    let Some(Written { file, line, text }) = block else {
-        return Source::default();
+fn source(block: Option<BlockSource>, name: &str) -> SourceExcerpt {
+    let Some(BlockSource { file, line, text }) = block else {
+        return SourceExcerpt::default();
     };
-    Source {
+    SourceExcerpt {
         file,
         line,
         text: redact::source(&text, &App::secrets(name)),
@@ -102,7 +102,7 @@ fn change(health: Health) -> HealthChange {
 
 /// Returns the longest-lasting reason why the destination receives no data, if there is one.
 fn waits(accounts: &[Account]) -> Option<HealthChange> {
-    let waits = accounts.iter().filter_map(Wait::of);
+    let waits = accounts.iter().filter_map(StallReason::of);
     let wait = waits.min_by_key(|wait| wait.since)?;
     Some(HealthChange {
         at: wait.since.unwrap_or_else(SystemTime::now),
@@ -112,11 +112,11 @@ fn waits(accounts: &[Account]) -> Option<HealthChange> {
 }
 
 /// Looks up the components of a module by their local names.
-fn neighbours(views: &[NodeView], module: &str, names: &[String]) -> Vec<Neighbour> {
+fn neighbours(views: &[NodeView], module: &str, names: &[String]) -> Vec<RelatedComponent> {
     let found = |name: &String| {
         let mut views = views.iter();
         let view = views.find(|view| view.local_id() == name && view.module_id() == module)?;
-        Some(Neighbour {
+        Some(RelatedComponent {
             id: view.id.to_string(),
             local: name.clone(),
             state: state(view.health.state),

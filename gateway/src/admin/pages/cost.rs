@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 
 use axum::response::Response;
-use ui::{Cost, CostEntry, CostTable};
+use ui::{CostEntry, CostPage, CostTable};
 
 use super::PageRequest;
 use crate::{
     admin::redact,
-    usage::{Key, Kind, Sum, rule},
+    usage::{GroupTotals, UsageDimension, UsageKey, rule},
 };
 
 /// Maximum number of rows per table.
@@ -16,23 +16,25 @@ const SHOWN: usize = 20;
 
 pub(super) async fn page(visit: PageRequest) -> Response {
     let totals = visit.app.usage().totals();
-    let cost = Cost {
+    let cost = CostPage {
         lasted: totals.lasted,
         parts: parts(&totals.sums),
     };
     visit.answer(cost.render(&visit.frame))
 }
 
-fn parts(sums: &HashMap<Key, Sum>) -> Vec<CostTable> {
-    let of_tenants = sums.iter().filter(|(key, _)| key.kind == Kind::Tenant);
+fn parts(sums: &HashMap<UsageKey, GroupTotals>) -> Vec<CostTable> {
+    let of_tenants = sums
+        .iter()
+        .filter(|(key, _)| key.kind == UsageDimension::Tenant);
     let (tenants, whole) = of_tenants.fold((0, 0.0), |(tenants, bytes), (_, sum)| {
         (tenants + 1, bytes + sum.bytes)
     });
-    let part = |title: &str, count_heading: &str, is_meant: &dyn Fn(Kind) -> bool| {
+    let part = |title: &str, count_heading: &str, is_meant: &dyn Fn(UsageDimension) -> bool| {
         let meant = sums
             .iter()
             .filter(|(key, _)| is_meant(key.kind) && &*key.name != protos::prometheus::NAME);
-        let mut meant: Vec<(&Key, &Sum)> = meant.collect();
+        let mut meant: Vec<(&UsageKey, &GroupTotals)> = meant.collect();
         // Metrics are billed by series, so cardinality ranks above size.
         meant.sort_by(|(one, a), (other, b)| {
             let by_count = b.values.estimate().cmp(&a.values.estimate());
@@ -52,22 +54,24 @@ fn parts(sums: &HashMap<Key, Sum>) -> Vec<CostTable> {
         }
     };
     let mut parts = vec![
-        part("Services", "", &|kind| matches!(kind, Kind::Service(_))),
-        part("Metrics", "Series", &|kind| kind == Kind::Metric),
+        part("Services", "", &|kind| {
+            matches!(kind, UsageDimension::Service(_))
+        }),
+        part("Metrics", "Series", &|kind| kind == UsageDimension::Metric),
         part("Labels", "Values", &is_label),
     ];
     if tenants > 1 {
-        parts.push(part("Tenants", "", &|kind| kind == Kind::Tenant));
+        parts.push(part("Tenants", "", &|kind| kind == UsageDimension::Tenant));
     }
     parts.retain(|part| !part.spenders.is_empty());
     parts
 }
 
-fn is_label(kind: Kind) -> bool {
-    matches!(kind, Kind::Label | Kind::Resource)
+fn is_label(kind: UsageDimension) -> bool {
+    matches!(kind, UsageDimension::Label | UsageDimension::Resource)
 }
 
-fn spender(key: &Key, sum: &Sum, whole: f64) -> CostEntry {
+fn spender(key: &UsageKey, sum: &GroupTotals, whole: f64) -> CostEntry {
     let rule = rule(key);
     CostEntry {
         name: redact::text(&key.name).into_owned(),

@@ -9,7 +9,7 @@ use axum::{
 };
 use serde::Deserialize;
 use serde_json::Value as Json;
-use ui::Live;
+use ui::LivePage;
 
 use super::{PageRequest, batch};
 use crate::{
@@ -25,7 +25,7 @@ const TARGETS: [&str; 2] = ["targets", "output"];
 const TARGETS_TYPE: &str = "list(map(string))";
 
 #[derive(Deserialize)]
-pub(super) struct Search {
+pub(super) struct SearchQuery {
     /// Search terms for targets.
     #[serde(default)]
     q: String,
@@ -39,7 +39,7 @@ pub(super) async fn choice(visit: PageRequest) -> Response {
 pub(super) async fn page(
     visit: PageRequest,
     Path(id): Path<String>,
-    Query(search): Query<Search>,
+    Query(search): Query<SearchQuery>,
 ) -> Response {
     let views = visit.app.components().await;
     match views.iter().find(|view| *view.id == *id) {
@@ -62,7 +62,7 @@ async fn draw(
         let meant = views.iter().filter(|view| is_meant(view));
         meant.map(|view| view.id.to_string()).collect()
     };
-    let live = Live {
+    let live = LivePage {
         is_allowed: visit.app.services().live_debugging().is_allowed(),
         component: watched.map(|view| view.id.to_string()).unwrap_or_default(),
         module: watched
@@ -109,7 +109,7 @@ async fn targets(app: &App, view: &NodeView) -> Option<Vec<Vec<(String, String)>
 }
 
 #[derive(Deserialize)]
-pub(super) struct Parameters {
+pub(super) struct WatchParameters {
     /// The fraction of batches to show, from 0 to 1.
     share: Option<String>,
 }
@@ -118,7 +118,7 @@ pub(super) struct Parameters {
 pub(super) async fn watch(
     visit: PageRequest,
     Path(id): Path<String>,
-    Query(wanted): Query<Parameters>,
+    Query(wanted): Query<WatchParameters>,
 ) -> Response {
     let Some(share) = live::share(wanted.share.as_deref()) else {
         let reason = "share must be a number from 0 to 1\n";
@@ -128,5 +128,5 @@ pub(super) async fn watch(
         let item = batch::decode(passed, SystemTime::now()).render();
         format!("{}\n", Json::from(item))
     };
-    live::show(visit.app.clone(), id, share, text).await
+    live::stream_component(visit.app.clone(), id, share, text).await
 }

@@ -7,7 +7,10 @@ use axum::{extract::Query, response::Response};
 use protos::prometheus::LabelSet;
 use serde::Deserialize;
 use syntax::{FromValue, Object, Value};
-use ui::{DiscoveredTarget, Labels, Missing, RecentData, Relabelled, ScrapedTarget, State, Step};
+use ui::{
+    DiscoveredTarget, DisplayState, Labels, MissingDataPage, RecentData, RelabelStep, RelabelTrace,
+    ScrapedTarget,
+};
 
 use super::{PageRequest, missing_data, state, trace, value::statements};
 use crate::{
@@ -25,16 +28,16 @@ const SHOWN_MAX: usize = 20;
 const RELABEL: &str = "discovery.relabel";
 
 #[derive(Deserialize)]
-pub(super) struct Search {
+pub(super) struct SearchQuery {
     #[serde(default)]
     q: String,
 }
 
-pub(super) async fn page(visit: PageRequest, Query(search): Query<Search>) -> Response {
-    let mut words = Words::new(&search.q);
-    let mut page = Missing {
+pub(super) async fn page(visit: PageRequest, Query(search): Query<SearchQuery>) -> Response {
+    let mut words = SearchTerms::new(&search.q);
+    let mut page = MissingDataPage {
         query: search.q,
-        ..Missing::default()
+        ..MissingDataPage::default()
     };
     if let Some(id) = trace_id(page.query.trim()) {
         page.trace = Some(trace::find(&visit.app, &id).await);
@@ -85,14 +88,14 @@ pub(super) async fn page(visit: PageRequest, Query(search): Query<Search>) -> Re
 }
 
 /// Search terms, all of which must occur in the labels.
-struct Words {
+struct SearchTerms {
     texts: Vec<String>,
     /// Whether terms match only whole words. This is set if there is such a match, because `pod-7`
     /// could otherwise not be told apart from `pod-70`.
     are_whole: bool,
 }
 
-impl Words {
+impl SearchTerms {
     fn new(text: &str) -> Self {
         Self {
             texts: text.split_whitespace().map(str::to_lowercase).collect(),
@@ -124,8 +127,8 @@ fn contains_whole(text: &str, word: &str) -> bool {
 }
 
 /// Whether a component has a target that matches the terms as whole words.
-fn has(node: &NodeValues, words: &Words) -> bool {
-    let words = Words {
+fn has(node: &NodeValues, words: &SearchTerms) -> bool {
+    let words = SearchTerms {
         texts: words.texts.clone(),
         are_whole: true,
     };
@@ -151,7 +154,7 @@ fn targets(value: Option<&Value>) -> Vec<Target> {
 }
 
 /// Returns the matching targets that a component exports.
-fn found(node: &NodeValues, words: &Words) -> Vec<DiscoveredTarget> {
+fn found(node: &NodeValues, words: &SearchTerms) -> Vec<DiscoveredTarget> {
     let exports = node.exports.as_object();
     let targets = targets(exports.as_ref().and_then(|exports| exports.get("targets")));
     let meant = targets.iter().filter(|target| words.are_in(target.iter()));
@@ -163,7 +166,7 @@ fn found(node: &NodeValues, words: &Words) -> Vec<DiscoveredTarget> {
 }
 
 /// Returns the matching targets with the effect of each relabeling rule.
-fn relabelled(node: &NodeValues, words: &Words) -> Vec<Relabelled> {
+fn relabelled(node: &NodeValues, words: &SearchTerms) -> Vec<RelabelTrace> {
     let exports = node.exports.as_object();
     let rules = exports.as_ref().and_then(|exports| exports.get("rules"));
     let rules = rules
@@ -177,7 +180,7 @@ fn relabelled(node: &NodeValues, words: &Words) -> Vec<Relabelled> {
             let goes_out = output
                 .as_ref()
                 .is_some_and(|output| words.are_in(output.iter()));
-            (goes_out || words.are_in(target.iter())).then(|| Relabelled {
+            (goes_out || words.are_in(target.iter())).then(|| RelabelTrace {
                 component: node.id.to_string(),
                 labels: labels(target.iter()),
                 steps,
@@ -188,7 +191,11 @@ fn relabelled(node: &NodeValues, words: &Words) -> Vec<Relabelled> {
 }
 
 /// Applies the rules one at a time. Returns the steps that had an effect, and the result.
-fn walk(rules: &Rules, target: &Target, scratch: &mut Scratch) -> (Vec<Step>, Option<Target>) {
+fn walk(
+    rules: &Rules,
+    target: &Target,
+    scratch: &mut Scratch,
+) -> (Vec<RelabelStep>, Option<Target>) {
     let mut set = LabelSet::new();
     target.fill(&mut set);
     let (mut steps, mut before) = (Vec::new(), target.clone());
@@ -197,7 +204,7 @@ fn walk(rules: &Rules, target: &Target, scratch: &mut Scratch) -> (Vec<Step>, Op
         let after = Target::from_set(&set);
         let changed = changes(&before, &after);
         if !is_kept || !changed.is_empty() {
-            steps.push(Step {
+            steps.push(RelabelStep {
                 number: index + 1,
                 rule: Vec::new(),
                 changed,
@@ -226,8 +233,8 @@ fn changes(before: &Target, after: &Target) -> Vec<(String, Option<String>)> {
 }
 
 /// Adds the text of its rule to each step.
-async fn explain(app: &App, ways: &mut [Relabelled]) {
-    let mut known: BTreeMap<String, Vec<ui::Statement>> = BTreeMap::new();
+async fn explain(app: &App, ways: &mut [RelabelTrace]) {
+    let mut known: BTreeMap<String, Vec<ui::DisplayStatement>> = BTreeMap::new();
     for way in ways {
         if !known.contains_key(&way.component) {
             let mut detail = app.engine().detail(&way.component).await;
@@ -237,7 +244,7 @@ async fn explain(app: &App, ways: &mut [Relabelled]) {
             let body = detail
                 .map(|detail| statements(detail.arguments))
                 .unwrap_or_default();
-            let is_rule = |statement: &ui::Statement| matches!(statement, ui::Statement::Block { name, .. } if name == "rule");
+            let is_rule = |statement: &ui::DisplayStatement| matches!(statement, ui::DisplayStatement::Block { name, .. } if name == "rule");
             known.insert(
                 way.component.clone(),
                 body.into_iter().filter(is_rule).collect(),
@@ -252,7 +259,7 @@ async fn explain(app: &App, ways: &mut [Relabelled]) {
 
 /// Returns the matching targets that a component consumes. Scrapers report a result per target;
 /// other components only have their health.
-fn asked(node: &NodeValues, words: &Words) -> Vec<ScrapedTarget> {
+fn asked(node: &NodeValues, words: &SearchTerms) -> Vec<ScrapedTarget> {
     let shown = node.info.iter().filter(|(name, _)| *name == "target");
     let shown: Vec<ScrapedTarget> = shown
         .filter_map(|(_, info)| scraped(node, info, words))
@@ -273,14 +280,14 @@ fn asked(node: &NodeValues, words: &Words) -> Vec<ScrapedTarget> {
             .to_owned(),
         labels: labels(target.iter()),
         state: if is_scrape {
-            State::Unknown
+            DisplayState::Unknown
         } else {
             state(node.health.state)
         },
         last: String::new(),
         error: if is_scrape {
             "skipped; the component's page shows the reason".to_owned()
-        } else if state(node.health.state) == State::Good {
+        } else if state(node.health.state) == DisplayState::Good {
             String::new()
         } else {
             redact::text(&node.health.message).into_owned()
@@ -291,7 +298,7 @@ fn asked(node: &NodeValues, words: &Words) -> Vec<ScrapedTarget> {
 }
 
 /// Returns the result of a target's last scrape, if the target matches.
-fn scraped(node: &NodeValues, info: &Object, words: &Words) -> Option<ScrapedTarget> {
+fn scraped(node: &NodeValues, info: &Object, words: &SearchTerms) -> Option<ScrapedTarget> {
     let text = |name: &str| match info.get(name) {
         Some(Value::String(text)) => text.to_string(),
         _ => String::new(),
@@ -311,9 +318,9 @@ fn scraped(node: &NodeValues, info: &Object, words: &Words) -> Option<ScrapedTar
         return None;
     }
     let state = match text("health").as_str() {
-        "up" => State::Good,
-        "down" => State::Bad,
-        _ => State::Unknown,
+        "up" => DisplayState::Good,
+        "down" => DisplayState::Bad,
+        _ => DisplayState::Unknown,
     };
     Some(ScrapedTarget {
         component: node.id.to_string(),
@@ -321,7 +328,7 @@ fn scraped(node: &NodeValues, info: &Object, words: &Words) -> Option<ScrapedTar
         labels: labels(of_target()),
         state,
         last: match state {
-            State::Unknown => String::new(),
+            DisplayState::Unknown => String::new(),
             _ => text("last_scrape"),
         },
         error: redact::text(&text("last_error")).into_owned(),
@@ -383,7 +390,7 @@ mod tests {
             ("10.0.4.3", "10.0.4.30:9090", false),
             ("10.0.4.3", "110.0.4.3", false),
         ] {
-            let mut words = Words::new(query);
+            let mut words = SearchTerms::new(query);
             words.are_whole = true;
             let target = Target::new([("pod", pod)]);
             assert_eq!(words.are_in(target.iter()), is_found, "{query} {pod}");
@@ -398,7 +405,11 @@ mod tests {
             ("app=shop 9090", true),
             ("shop bank", false),
         ] {
-            assert_eq!(Words::new(query).are_in(target.iter()), is_found, "{query}");
+            assert_eq!(
+                SearchTerms::new(query).are_in(target.iter()),
+                is_found,
+                "{query}"
+            );
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ui::{RecentData, Relabelled, Statement, Step, Value};
+use ui::{DisplayStatement, DisplayValue, RecentData, RelabelStep, RelabelTrace};
 
 use super::value::statements;
-use crate::{admin::redact, app::App, relabel::search, usage::Kind};
+use crate::{admin::redact, app::App, relabel::search, usage::UsageDimension};
 
 /// Returns the services and metrics that reached a destination and whose `label=name` pair passes
 /// `matches`, largest first.
@@ -13,8 +13,8 @@ pub(super) fn recent(app: &App, matches: impl Fn(&str, &str) -> bool) -> Vec<Rec
     let totals = app.usage().totals();
     let found = totals.sums.iter().filter_map(|(key, sum)| {
         let label = match key.kind {
-            Kind::Service(label) => label,
-            Kind::Metric => protos::prometheus::NAME,
+            UsageDimension::Service(label) => label,
+            UsageDimension::Metric => protos::prometheus::NAME,
             _ => return None,
         };
         matches(label, &key.name).then(|| RecentData {
@@ -35,7 +35,7 @@ pub(super) fn recent(app: &App, matches: impl Fn(&str, &str) -> bool) -> Vec<Rec
 
 /// Returns the relabel components that would drop a series or stream with the labels in `query`.
 /// A term without `=` is a metric name.
-pub(super) async fn dropped(app: &App, query: &str) -> Vec<Relabelled> {
+pub(super) async fn dropped(app: &App, query: &str) -> Vec<RelabelTrace> {
     let terms = query.split_whitespace();
     let labels: BTreeMap<&str, &str> = terms
         .map(|term| {
@@ -57,7 +57,7 @@ pub(super) async fn dropped(app: &App, query: &str) -> Vec<Relabelled> {
             let labels = labels
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-            found.push(Relabelled {
+            found.push(RelabelTrace {
                 component: view.id.to_string(),
                 labels: labels.collect(),
                 steps: vec![step],
@@ -69,17 +69,17 @@ pub(super) async fn dropped(app: &App, query: &str) -> Vec<Relabelled> {
 }
 
 /// Finds the first rule that drops data with these labels, whatever its other labels are.
-fn dropping_rule(body: &[Statement], labels: &BTreeMap<&str, &str>) -> Option<Step> {
+fn dropping_rule(body: &[DisplayStatement], labels: &BTreeMap<&str, &str>) -> Option<RelabelStep> {
     let mut known = labels.clone();
     let rules = body.iter().filter_map(|statement| match statement {
-        Statement::Block { name, body, .. } if name == "rule" => Some((statement, body)),
+        DisplayStatement::Block { name, body, .. } if name == "rule" => Some((statement, body)),
         _ => None,
     });
     for (index, (rule, body)) in rules.enumerate() {
         match text(body, "action").unwrap_or("replace") {
             action @ ("drop" | "keep") => {
                 if is_match(body, &known) == Some(action == "drop") {
-                    return Some(Step {
+                    return Some(RelabelStep {
                         number: index + 1,
                         rule: vec![rule.clone()],
                         changed: Vec::new(),
@@ -100,33 +100,33 @@ fn dropping_rule(body: &[Statement], labels: &BTreeMap<&str, &str>) -> Option<St
 }
 
 /// Whether a rule matches, or `None` if it reads a label that is not known.
-fn is_match(rule: &[Statement], labels: &BTreeMap<&str, &str>) -> Option<bool> {
-    let Value::Array(sources) = attribute(rule, "source_labels")? else {
+fn is_match(rule: &[DisplayStatement], labels: &BTreeMap<&str, &str>) -> Option<bool> {
+    let DisplayValue::Array(sources) = attribute(rule, "source_labels")? else {
         return None;
     };
     let values = sources.iter().map(|source| match source {
-        Value::Text(name) => labels.get(name.as_str()).copied(),
+        DisplayValue::Text(name) => labels.get(name.as_str()).copied(),
         _ => None,
     });
     let values: Vec<&str> = values.collect::<Option<_>>()?;
     matches_regex(rule, &values.join(text(rule, "separator").unwrap_or(";")))
 }
 
-fn matches_regex(rule: &[Statement], value: &str) -> Option<bool> {
+fn matches_regex(rule: &[DisplayStatement], value: &str) -> Option<bool> {
     let regex = text(rule, "regex").unwrap_or("(.*)");
     Some(search(&format!("^(?s:{regex})$")).ok()?.is_match(value))
 }
 
-fn attribute<'a>(body: &'a [Statement], wanted: &str) -> Option<&'a Value> {
+fn attribute<'a>(body: &'a [DisplayStatement], wanted: &str) -> Option<&'a DisplayValue> {
     body.iter().find_map(|statement| match statement {
-        Statement::Attribute(name, value) if name == wanted => Some(value),
+        DisplayStatement::Attribute(name, value) if name == wanted => Some(value),
         _ => None,
     })
 }
 
-fn text<'a>(body: &'a [Statement], name: &str) -> Option<&'a str> {
+fn text<'a>(body: &'a [DisplayStatement], name: &str) -> Option<&'a str> {
     match attribute(body, name)? {
-        Value::Text(text) => Some(text),
+        DisplayValue::Text(text) => Some(text),
         _ => None,
     }
 }
@@ -135,19 +135,19 @@ fn text<'a>(body: &'a [Statement], name: &str) -> Option<&'a str> {
 mod tests {
     use super::*;
 
-    fn rule(action: &str, source: &str, regex: &str) -> Statement {
-        let text = |text: &str| Value::Text(text.to_owned());
+    fn rule(action: &str, source: &str, regex: &str) -> DisplayStatement {
+        let text = |text: &str| DisplayValue::Text(text.to_owned());
         let attributes = [
             ("action", text(action)),
-            ("source_labels", Value::Array(vec![text(source)])),
+            ("source_labels", DisplayValue::Array(vec![text(source)])),
             ("target_label", text(source)),
             ("regex", text(regex)),
         ];
-        Statement::Block {
+        DisplayStatement::Block {
             name: "rule".to_owned(),
             label: String::new(),
             body: attributes
-                .map(|(name, value)| Statement::Attribute(name.to_owned(), value))
+                .map(|(name, value)| DisplayStatement::Attribute(name.to_owned(), value))
                 .into(),
         }
     }
@@ -155,7 +155,8 @@ mod tests {
     #[test]
     fn finds_only_rules_that_certainly_drop() {
         let labels = BTreeMap::from([("__name__", "go_threads")]);
-        let number = |rules: &[Statement]| dropping_rule(rules, &labels).map(|step| step.number);
+        let number =
+            |rules: &[DisplayStatement]| dropping_rule(rules, &labels).map(|step| step.number);
         let drop_go = rule("drop", "__name__", "go_.*");
         assert_eq!(
             number(&[rule("keep", "job", "a"), drop_go.clone()]),

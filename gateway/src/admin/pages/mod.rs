@@ -37,7 +37,7 @@ use axum::{
     routing::{get, post},
 };
 use flate2::{Compression, write::GzEncoder};
-use ui::Frame;
+use ui::PageContext;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{peer_queries, redact};
@@ -155,7 +155,7 @@ async fn asset(Path(name): Path<String>, headers: HeaderMap) -> Response {
 /// The context of one page request.
 struct PageRequest {
     app: Arc<App>,
-    frame: Frame,
+    frame: PageContext,
     headers: HeaderMap,
 }
 
@@ -170,7 +170,7 @@ impl FromRequestParts<UiState> for PageRequest {
         });
         Ok(Self {
             app: window.app.clone(),
-            frame: Frame {
+            frame: PageContext {
                 prefix: window.prefix.to_string(),
                 node: member.unwrap_or_else(|| window.node.to_string()),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -219,22 +219,22 @@ fn compressed(kind: &'static str, text: String, headers: &HeaderMap) -> Response
 }
 
 /// Converts a health state to the state that the UI displays.
-fn state(health: HealthState) -> ui::State {
+fn state(health: HealthState) -> ui::DisplayState {
     match health {
-        HealthState::Healthy => ui::State::Good,
-        HealthState::Unknown => ui::State::Unknown,
-        HealthState::Unhealthy | HealthState::Exited => ui::State::Bad,
+        HealthState::Healthy => ui::DisplayState::Good,
+        HealthState::Unknown => ui::DisplayState::Unknown,
+        HealthState::Unhealthy | HealthState::Exited => ui::DisplayState::Bad,
     }
 }
 
 /// Why a destination currently receives no data.
-struct Wait {
-    state: ui::State,
+struct StallReason {
+    state: ui::DisplayState,
     message: String,
     since: Option<SystemTime>,
 }
 
-impl Wait {
+impl StallReason {
     /// Returns why the account's destination receives no data, if that is the case.
     fn of(account: &Account) -> Option<Self> {
         let owed = account.owed.as_ref()?;
@@ -243,7 +243,7 @@ impl Wait {
         }
         let setback = owed.setback.as_ref()?;
         Some(Self {
-            state: ui::State::Waiting,
+            state: ui::DisplayState::Waiting,
             message: redact::text(&setback.message).into_owned(),
             since: setback.since,
         })
@@ -256,7 +256,7 @@ impl Wait {
              {name}`"
         );
         Self {
-            state: ui::State::Paused,
+            state: ui::DisplayState::Paused,
             message,
             since: Some(*since),
         }
@@ -276,7 +276,7 @@ pub(super) fn owner(component: &str) -> &str {
 }
 
 /// Returns the components of one module, or the top-level ones if `module` is empty.
-fn beside<'a>(
+fn related_components<'a>(
     views: &'a [NodeView],
     module: &'a str,
 ) -> impl Iterator<Item = (usize, &'a NodeView)> {

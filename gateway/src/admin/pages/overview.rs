@@ -4,9 +4,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use axum::{extract::Query, response::Response};
 use serde::Deserialize;
-use ui::{Account, DiskCapacity, Flow, History, Overview, Problem, State};
+use ui::{
+    DestinationAccount, DiskCapacity, DisplayState, HealthProblem, OverviewPage, SignalFlow,
+    TimeSeries,
+};
 
-use super::{PageRequest, Wait, owner, state};
+use super::{PageRequest, StallReason, owner, state};
 use crate::{
     admin::redact,
     app::App,
@@ -31,24 +34,27 @@ const RATE_ROWS_MIN: usize = 24;
 const FAILURE_RATE_ROWS: usize = 12;
 
 #[derive(Deserialize)]
-pub(super) struct Parameters {
+pub(super) struct OverviewParameters {
     /// The time range of the charts, in seconds.
     range: Option<u64>,
 }
 
-pub(super) async fn page(visit: PageRequest, Query(parameters): Query<Parameters>) -> Response {
+pub(super) async fn page(
+    visit: PageRequest,
+    Query(parameters): Query<OverviewParameters>,
+) -> Response {
     let mut overview = overview(&visit.app).await;
     overview.range = parameters.range.map(Duration::from_secs);
     visit.answer(overview.render(&visit.frame))
 }
 
 /// Collects the data of the overview page, which the status API also returns.
-pub(in crate::admin) async fn overview(app: &App) -> Overview {
+pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
     let views = app.components().await;
     let accounts = app.services().ledger().accounts();
     let history = app.services().ledger().history();
     let standing = app.services().tier().standing();
-    Overview {
+    OverviewPage {
         pipeline_problems: pipeline_problems(app, &views, &accounts),
         targets_down: targets_down(app).await,
         components: views.len(),
@@ -71,9 +77,13 @@ pub(in crate::admin) async fn overview(app: &App) -> Overview {
 }
 
 /// Returns the current problems, worst first.
-fn pipeline_problems(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<Problem> {
-    let of_node = |message: String| Problem {
-        state: State::Bad,
+fn pipeline_problems(
+    app: &App,
+    views: &[NodeView],
+    accounts: &[ledger::Account],
+) -> Vec<HealthProblem> {
+    let of_node = |message: String| HealthProblem {
+        state: DisplayState::Bad,
         component: None,
         message: redact::text(&message).into_owned(),
         since: None,
@@ -85,7 +95,7 @@ fn pipeline_problems(app: &App, views: &[NodeView], accounts: &[ledger::Account]
     let gossip = app.services().tier().gossip_fault();
     let gossip =
         gossip.map(|fault| format!("this node receives no gossip from its cluster: {fault}"));
-    let mut pipeline_problems: Vec<Problem> = load
+    let mut pipeline_problems: Vec<HealthProblem> = load
         .into_iter()
         .chain(gossip)
         .chain(app.log_problems())
@@ -94,7 +104,7 @@ fn pipeline_problems(app: &App, views: &[NodeView], accounts: &[ledger::Account]
     let ill = views
         .iter()
         .filter(|view| view.health.state != HealthState::Healthy);
-    pipeline_problems.extend(ill.map(|view| Problem {
+    pipeline_problems.extend(ill.map(|view| HealthProblem {
         state: state(view.health.state),
         component: Some(view.id.to_string()),
         message: redact::text(&view.health.message).into_owned(),
@@ -125,8 +135,8 @@ fn pipeline_problems(app: &App, views: &[NodeView], accounts: &[ledger::Account]
             .any(|problem| problem.component.as_deref() == Some(id));
         if lasts >= FAILURE_LISTED_AFTER && !is_named {
             let said = redact::text(&setback.message);
-            pipeline_problems.push(Problem {
-                state: State::Waiting,
+            pipeline_problems.push(HealthProblem {
+                state: DisplayState::Waiting,
                 component: Some(id.to_owned()),
                 message: format!("{said} ({items} items queued)"),
                 since: setback.since,
@@ -138,7 +148,7 @@ fn pipeline_problems(app: &App, views: &[NodeView], accounts: &[ledger::Account]
     pipeline_problems
 }
 
-async fn targets_down(app: &App) -> Vec<Problem> {
+async fn targets_down(app: &App) -> Vec<HealthProblem> {
     let mut down = app.engine().targets_down().await;
     down.extend(app.remote().targets_down().await);
     let problem = |(id, down): (Arc<str>, TargetsDown)| {
@@ -148,8 +158,8 @@ async fn targets_down(app: &App) -> Vec<Problem> {
             (1, _) => format!("1 of {all} targets is down: {first}"),
             _ => format!("{count} of {all} targets are down, including {first}"),
         };
-        Problem {
-            state: State::Waiting,
+        HealthProblem {
+            state: DisplayState::Waiting,
             component: Some(id.to_string()),
             message: redact::text(&message).into_owned(),
             since: None,
@@ -159,17 +169,17 @@ async fn targets_down(app: &App) -> Vec<Problem> {
 }
 
 /// Returns the destinations that an operator has paused, including those without queued data.
-fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<Problem> {
+fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<HealthProblem> {
     let problem = |halt: ManualPause| {
         let owed = accounts.iter().filter_map(|account| account.owed.as_ref());
         let owed = owed.filter(|owed| owed.halt.as_ref() == Some(&halt));
         let items: u64 = owed.map(|owed| owed.items).sum();
-        let Wait {
+        let StallReason {
             state,
             message,
             since,
-        } = Wait::paused(&halt);
-        Problem {
+        } = StallReason::paused(&halt);
+        HealthProblem {
             state,
             component: Some(owner(&halt.name).to_owned()),
             message: format!("{message} ({items} items queued)"),
@@ -185,9 +195,12 @@ fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<Problem> {
 }
 
 /// Returns the accounts of destinations, summed over all tenants.
-pub(super) fn destinations(views: &[NodeView], accounts: &[ledger::Account]) -> Vec<Account> {
+pub(super) fn destinations(
+    views: &[NodeView],
+    accounts: &[ledger::Account],
+) -> Vec<DestinationAccount> {
     let hands_on = |id: &str| views.iter().any(|view| view.hands_on && *view.id == *id);
-    let mut all: BTreeMap<(&str, Signal), Account> = BTreeMap::new();
+    let mut all: BTreeMap<(&str, Signal), DestinationAccount> = BTreeMap::new();
     for account in accounts {
         if account.accepted == 0 || !account.is_destination() || hands_on(owner(&account.component))
         {
@@ -195,10 +208,10 @@ pub(super) fn destinations(views: &[NodeView], accounts: &[ledger::Account]) -> 
         }
         let sum = all
             .entry((account.component.as_str(), account.signal))
-            .or_insert_with(|| Account {
+            .or_insert_with(|| DestinationAccount {
                 destination: account.component.clone(),
                 signal: account.signal.to_string(),
-                ..Account::default()
+                ..DestinationAccount::default()
             });
         sum.accepted += account.accepted;
         sum.delivered += account.delivered;
@@ -219,7 +232,7 @@ fn add(sum: &mut Vec<(String, u64)>, reasons: &BTreeMap<String, u64>) {
 }
 
 /// Returns the rates of each signal that has been received.
-fn flows(history: &[Row]) -> Vec<Flow> {
+fn flows(history: &[Row]) -> Vec<SignalFlow> {
     let Some(last) = history.last() else {
         return Vec::new();
     };
@@ -231,17 +244,18 @@ fn flows(history: &[Row]) -> Vec<Flow> {
         let counter = |part: fn(&Totals) -> u64| -> Vec<u64> {
             history.iter().map(|row| part(&totals(row))).collect()
         };
-        let rate =
-            |part: fn(&Totals) -> u64| History::rate(&counter(part), INTERVAL, FAILURE_RATE_ROWS);
+        let rate = |part: fn(&Totals) -> u64| {
+            TimeSeries::rate(&counter(part), INTERVAL, FAILURE_RATE_ROWS)
+        };
         // In and out share a window, so that they agree in a steady state.
-        let window = History::window_for(&counter(|totals| totals.received), RATE_ROWS_MIN);
+        let window = TimeSeries::window_for(&counter(|totals| totals.received), RATE_ROWS_MIN);
         let steady_rate =
-            |part: fn(&Totals) -> u64| History::rate(&counter(part), INTERVAL, window);
-        Some(Flow {
+            |part: fn(&Totals) -> u64| TimeSeries::rate(&counter(part), INTERVAL, window);
+        Some(SignalFlow {
             signal: signal.to_string(),
             received: steady_rate(|totals| totals.received),
             delivered: steady_rate(|totals| totals.delivered),
-            queued: History(
+            queued: TimeSeries(
                 history
                     .iter()
                     .skip(1)

@@ -7,20 +7,20 @@ use axum::{
     response::Response,
 };
 use serde::Deserialize;
-use ui::{Node, Pipeline, State};
+use ui::{DisplayState, PipelineNode, PipelinePage};
 
-use super::{PageRequest, Wait, beside, owner, state, with_remote};
+use super::{PageRequest, StallReason, owner, related_components, state, with_remote};
 use crate::{admin::redact, app::REMOTE, graph::NodeView, ledger::Account};
 
 #[derive(Deserialize)]
-pub(super) struct Search {
+pub(super) struct SearchQuery {
     /// Search terms.
     #[serde(default)]
     q: String,
 }
 
 /// Shows the components that are not in a module.
-pub(super) async fn page(visit: PageRequest, search: Query<Search>) -> Response {
+pub(super) async fn page(visit: PageRequest, search: Query<SearchQuery>) -> Response {
     draw(visit, String::new(), search).await
 }
 
@@ -28,17 +28,17 @@ pub(super) async fn page(visit: PageRequest, search: Query<Search>) -> Response 
 pub(super) async fn inside(
     visit: PageRequest,
     Path(module): Path<String>,
-    search: Query<Search>,
+    search: Query<SearchQuery>,
 ) -> Response {
     draw(visit, module, search).await
 }
 
 /// Shows the remote configuration.
-pub(super) async fn remote(visit: PageRequest, search: Query<Search>) -> Response {
+pub(super) async fn remote(visit: PageRequest, search: Query<SearchQuery>) -> Response {
     draw(visit, REMOTE.to_owned(), search).await
 }
 
-async fn draw(visit: PageRequest, module: String, Query(search): Query<Search>) -> Response {
+async fn draw(visit: PageRequest, module: String, Query(search): Query<SearchQuery>) -> Response {
     let mut views = visit.app.components().await;
     views.iter_mut().for_each(with_remote);
     let is_known = |view: &NodeView| view.modules.iter().any(|known| **known == *module);
@@ -49,7 +49,7 @@ async fn draw(visit: PageRequest, module: String, Query(search): Query<Search>) 
     let rates = visit.app.rates(&views, &accounts);
     let waits = waits(&accounts);
     let condition = |view: &NodeView| match state(view.health.state) {
-        State::Good if waits.contains_key(&*view.id) => {
+        DisplayState::Good if waits.contains_key(&*view.id) => {
             let wait = &waits[&*view.id];
             (wait.state, wait.message.clone())
         }
@@ -63,7 +63,7 @@ async fn draw(visit: PageRequest, module: String, Query(search): Query<Search>) 
                 (state, message) = (inner_state, format!("{}: {why}", inner.local_id()));
             }
         }
-        Node {
+        PipelineNode {
             id: view.id.to_string(),
             local: view.local_id().to_owned(),
             name: view.name.clone(),
@@ -79,8 +79,8 @@ async fn draw(visit: PageRequest, module: String, Query(search): Query<Search>) 
                 .collect(),
         }
     };
-    let pipeline = Pipeline {
-        nodes: beside(&views, &module).map(node).collect(),
+    let pipeline = PipelinePage {
+        nodes: related_components(&views, &module).map(node).collect(),
         module,
         search: search.q,
     };
@@ -98,9 +98,9 @@ fn inside_of<'a>(views: &'a [NodeView], view: &'a NodeView) -> impl Iterator<Ite
 }
 
 /// Returns why destinations currently receive no data, by component.
-fn waits(accounts: &[Account]) -> HashMap<&str, Wait> {
+fn waits(accounts: &[Account]) -> HashMap<&str, StallReason> {
     let accounts = accounts.iter();
     let waits =
-        accounts.filter_map(|account| Some((owner(&account.component), Wait::of(account)?)));
+        accounts.filter_map(|account| Some((owner(&account.component), StallReason::of(account)?)));
     waits.collect()
 }

@@ -9,12 +9,12 @@ use axum::{
 };
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use ui::{CompletedAction, DeadLetterRow, Queue, Queues, RetryableFailure};
+use ui::{CompletedAction, DeadLetterRow, QueueRow, QueuesPage, RetryableFailure};
 
 use super::PageRequest;
 use crate::{
     admin::{
-        dead_letters::Choice,
+        dead_letters::DeadLetterQuery,
         pause::{self, PauseAction, Refusal},
         redact,
     },
@@ -26,7 +26,7 @@ use crate::{
 const SHOWN_MAX: usize = 50;
 
 #[derive(Deserialize)]
-pub(super) struct Parameters {
+pub(super) struct QueuePageParameters {
     /// The number of dead letters that the previous action replayed.
     replayed: Option<u64>,
     /// The number of dead letters that the previous action removed.
@@ -39,7 +39,7 @@ pub(super) struct Parameters {
     only: Option<String>,
 }
 
-impl Parameters {
+impl QueuePageParameters {
     fn done(&self) -> Option<CompletedAction> {
         let letters = self.replayed.map(CompletedAction::Replayed);
         let letters = letters.or(self.removed.map(CompletedAction::Removed));
@@ -57,11 +57,14 @@ impl Parameters {
     }
 }
 
-pub(super) async fn page(visit: PageRequest, Query(wanted): Query<Parameters>) -> Response {
+pub(super) async fn page(
+    visit: PageRequest,
+    Query(wanted): Query<QueuePageParameters>,
+) -> Response {
     let services = visit.app.services();
     let accounts = services.ledger().accounts();
     let can_be_paused = pause::destinations(&visit.app).await;
-    let mut queues: Vec<Queue> = accounts.into_iter().filter_map(queue).collect();
+    let mut queues: Vec<QueueRow> = accounts.into_iter().filter_map(queue).collect();
     for queue in &mut queues {
         queue.can_be_paused = can_be_paused.contains(&queue.destination) || queue.paused.is_some();
     }
@@ -75,7 +78,7 @@ pub(super) async fn page(visit: PageRequest, Query(wanted): Query<Parameters>) -
             (listed.unwrap_or_default(), letters.items())
         }
     };
-    let page = Queues {
+    let page = QueuesPage {
         queues,
         letters: listed.into_iter().flat_map(newest).collect(),
         kept,
@@ -85,7 +88,7 @@ pub(super) async fn page(visit: PageRequest, Query(wanted): Query<Parameters>) -
 }
 
 /// Sorts by name only, so that the buttons do not move between refreshes.
-fn sort(queues: &mut [Queue]) {
+fn sort(queues: &mut [QueueRow]) {
     queues.sort_by(|one, other| {
         (&one.destination, &one.signal, &one.tenant).cmp(&(
             &other.destination,
@@ -95,7 +98,7 @@ fn sort(queues: &mut [Queue]) {
     });
 }
 
-fn queue(account: ledger::Account) -> Option<Queue> {
+fn queue(account: ledger::Account) -> Option<QueueRow> {
     let QueueBacklog {
         items,
         bytes,
@@ -112,7 +115,7 @@ fn queue(account: ledger::Account) -> Option<Queue> {
         since: setback.since,
         again: setback.again,
     });
-    Some(Queue {
+    Some(QueueRow {
         destination: account.component,
         signal: account.signal.to_string(),
         tenant: account.tenant,
@@ -149,7 +152,7 @@ fn newest(kept: Kept) -> impl Iterator<Item = DeadLetterRow> {
         })
 }
 
-pub(super) async fn replay(visit: PageRequest, Query(choice): Query<Choice>) -> Response {
+pub(super) async fn replay(visit: PageRequest, Query(choice): Query<DeadLetterQuery>) -> Response {
     let letters = DeadLetters::new(visit.app.services().log().clone());
     let selection = match choice.explicit_selection() {
         Ok(selection) => selection,
@@ -159,7 +162,7 @@ pub(super) async fn replay(visit: PageRequest, Query(choice): Query<Choice>) -> 
     back(&visit, "replayed", moved.map(|moved| moved.letters))
 }
 
-pub(super) async fn remove(visit: PageRequest, Query(choice): Query<Choice>) -> Response {
+pub(super) async fn remove(visit: PageRequest, Query(choice): Query<DeadLetterQuery>) -> Response {
     let letters = DeadLetters::new(visit.app.services().log().clone());
     let selection = match choice.explicit_selection() {
         Ok(selection) => selection,

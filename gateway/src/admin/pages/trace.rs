@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use ui::{Finding, State, Traced};
+use ui::{DisplayState, TraceFinding, TraceReport};
 
 use super::cluster::owned;
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
     trail::TraceId,
 };
 
-pub(super) async fn find(app: &App, id: &TraceId) -> Traced {
+pub(super) async fn find(app: &App, id: &TraceId) -> TraceReport {
     let text = format!("{:032x}", u128::from_be_bytes(*id));
     let PeerResponses { given, silent } =
         peer_queries::query_all::<Vec<findings::Finding>>(app, &PeerQuery::Trace(text)).await;
@@ -25,22 +25,22 @@ pub(super) async fn find(app: &App, id: &TraceId) -> Traced {
             .into_iter()
             .map(move |finding| shown(finding, node.clone()))
     });
-    Traced {
+    TraceReport {
         findings: findings.collect(),
         owner: owned(app, id),
         silent,
     }
 }
 
-fn shown(finding: findings::Finding, node: String) -> Finding {
-    Finding {
+fn shown(finding: findings::Finding, node: String) -> TraceFinding {
+    TraceFinding {
         node,
         component: finding.component,
         state: match finding.what {
-            FindingKind::Remark => State::Unknown,
-            FindingKind::Passed => State::Good,
-            FindingKind::Waits => State::Waiting,
-            FindingKind::Lost => State::Bad,
+            FindingKind::Remark => DisplayState::Unknown,
+            FindingKind::Passed => DisplayState::Good,
+            FindingKind::Waits => DisplayState::Waiting,
+            FindingKind::Lost => DisplayState::Bad,
         },
         text: finding.text,
         at: finding

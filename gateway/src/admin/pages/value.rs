@@ -1,12 +1,12 @@
 //! Converts arguments and exports from the format of Alloy's web API for display.
 
 use serde_json::Value as Json;
-use ui::{Statement, Value};
+use ui::{DisplayStatement, DisplayValue};
 
 use crate::admin::redact;
 
 /// Converts a block body, with secrets hidden.
-pub(super) fn statements(mut body: Json) -> Vec<Statement> {
+pub(super) fn statements(mut body: Json) -> Vec<DisplayStatement> {
     redact::json(&mut body);
     body.as_array()
         .into_iter()
@@ -15,36 +15,36 @@ pub(super) fn statements(mut body: Json) -> Vec<Statement> {
         .collect()
 }
 
-fn statement(json: &Json) -> Statement {
+fn statement(json: &Json) -> DisplayStatement {
     let text = |name: &str| json[name].as_str().unwrap_or_default().to_owned();
     if json["type"] == "block" {
         let body = json["body"].as_array().into_iter().flatten();
-        return Statement::Block {
+        return DisplayStatement::Block {
             name: text("name"),
             label: text("label"),
             body: body.map(statement).collect(),
         };
     }
-    Statement::Attribute(text("name"), value(&json["value"]))
+    DisplayStatement::Attribute(text("name"), value(&json["value"]))
 }
 
-fn value(json: &Json) -> Value {
+fn value(json: &Json) -> DisplayValue {
     let shown = &json["value"];
     let items = || shown.as_array().into_iter().flatten();
     match (json["type"].as_str().unwrap_or_default(), shown) {
-        ("string", Json::String(text)) => Value::Text(text.clone()),
-        ("array", _) => Value::Array(items().map(value).collect()),
+        ("string", Json::String(text)) => DisplayValue::Text(text.clone()),
+        ("array", _) => DisplayValue::Array(items().map(value).collect()),
         ("object", _) => {
             let field = |field: &Json| {
                 let name = field["key"].as_str().unwrap_or_default();
                 (name.to_owned(), value(&field["value"]))
             };
-            Value::Object(items().map(field).collect())
+            DisplayValue::Object(items().map(field).collect())
         }
-        ("capsule" | "function", Json::String(text)) => Value::Opaque(text.clone()),
+        ("capsule" | "function", Json::String(text)) => DisplayValue::Opaque(text.clone()),
         // Show `15` instead of `15.0`.
-        ("number", _) => Value::Plain(shown.as_f64().unwrap_or_default().to_string()),
-        _ => Value::Plain(shown.to_string()),
+        ("number", _) => DisplayValue::Plain(shown.as_f64().unwrap_or_default().to_string()),
+        _ => DisplayValue::Plain(shown.to_string()),
     }
 }
 
@@ -62,10 +62,11 @@ mod tests {
                 { "name": "key", "type": "attr", "value": { "type": "capsule", "value": "(secret)" } },
             ] },
         ]);
-        let key = Statement::Attribute("key".into(), Value::Opaque("(secret)".into()));
+        let key =
+            DisplayStatement::Attribute("key".into(), DisplayValue::Opaque("(secret)".into()));
         let expected = [
-            Statement::Attribute("limit".into(), Value::Plain("15".into())),
-            Statement::Block {
+            DisplayStatement::Attribute("limit".into(), DisplayValue::Plain("15".into())),
+            DisplayStatement::Block {
                 name: "auth".into(),
                 label: "x".into(),
                 body: vec![key],

@@ -29,7 +29,7 @@ pub(super) enum Record {
 /// Decodes a record. Returns `None` if it is truncated.
 pub(super) fn read(record: &[u8]) -> Option<Record> {
     let (kind, rest) = record.split_first()?;
-    let mut from = Reader(rest);
+    let mut from = RecordReader(rest);
     Some(match kind {
         1 => Record::Series(from.all(|from| {
             let number = from.long()?;
@@ -77,9 +77,9 @@ pub(super) fn read(record: &[u8]) -> Option<Record> {
 }
 
 /// Reads numbers in the format of Go's `encoding/binary`.
-struct Reader<'r>(&'r [u8]);
+struct RecordReader<'r>(&'r [u8]);
 
-impl Reader<'_> {
+impl RecordReader<'_> {
     fn byte(&mut self) -> Option<u8> {
         let (byte, rest) = self.0.split_first()?;
         self.0 = rest;

@@ -10,16 +10,16 @@ use syntax::{Object, Value};
 
 use super::{
     super::{
-        diff::{self, Line},
+        diff::{self, DiffLine},
         ottl::{print, write_hunks},
     },
-    file::Output,
+    file::ExpectedOutput,
     harness::TestHarness,
     runner::texts,
 };
 use crate::{
     batch::{Batch, Labels, Payload, Tenant},
-    test_mode::text::{self, Shown, Sides},
+    test_mode::text::{self, DisplayedFields, OutputComparison},
 };
 
 /// Number of rechecks before output counts as missing, to tolerate a busy host.
@@ -43,7 +43,7 @@ const META: &str = "__meta_";
 /// Fails if the output cannot be read.
 pub(super) async fn check_output(
     harness: &mut TestHarness,
-    output: &Output,
+    output: &ExpectedOutput,
     data: Option<Vec<Value>>,
 ) -> Result<Option<String>, String> {
     let from = &output.from;
@@ -89,7 +89,7 @@ fn trace(taken: &[(Arc<str>, u64)]) -> String {
 // === Telemetry ===
 
 fn batches(
-    output: &Output,
+    output: &ExpectedOutput,
     expected: Option<&[String]>,
     actual: &[Batch],
 ) -> Result<Option<String>, String> {
@@ -101,11 +101,11 @@ fn batches(
     let mut error: Vec<String> = Vec::new();
     if let Some(expected) = expected {
         error.extend(match text::compare(expected, &actual)? {
-            Sides::Items {
+            OutputComparison::Items {
                 expected,
                 came: actual,
             } => items(&expected, &actual),
-            Sides::Request {
+            OutputComparison::Request {
                 signal,
                 expected,
                 came: actual,
@@ -114,7 +114,7 @@ fn batches(
     }
     let all: Vec<String> = actual
         .iter()
-        .flat_map(|payload| text::items(payload, Shown::ALL))
+        .flat_map(|payload| text::items(payload, DisplayedFields::ALL))
         .collect();
     let count = actual.iter().map(count).sum::<u64>();
     if let Some(expected) = output.count.filter(|expected| *expected != count) {
@@ -142,7 +142,7 @@ fn batches(
 fn count(payload: &Payload) -> u64 {
     match payload {
         // Payloads read from the WAL carry no item count.
-        Payload::Prometheus(_) => text::items(payload, Shown::ALL).len() as u64,
+        Payload::Prometheus(_) => text::items(payload, DisplayedFields::ALL).len() as u64,
         other => other.items(),
     }
 }
@@ -277,15 +277,15 @@ fn marks(expected: &str, item: &str) -> String {
     let (mut marks, mut missing, mut gap) = (String::new(), None, 0);
     for line in diff::lines(&expected, &item) {
         match line {
-            Line::Both(word) => {
+            DiffLine::Both(word) => {
                 marks.extend(word.chars().map(|_| ' '));
                 missing = None;
             }
-            Line::Old(word) => {
+            DiffLine::Old(word) => {
                 missing = missing.or(Some(word));
                 gap = marks.len();
             }
-            Line::New(word) => {
+            DiffLine::New(word) => {
                 let old = missing.take().unwrap_or_default();
                 let all = word.chars().count();
                 let (front, back) = match shared(old, word) {

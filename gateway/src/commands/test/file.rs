@@ -12,7 +12,7 @@ use crate::graph::standard_library;
 
 /// A test.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Test {
+pub(super) struct TestCase {
     /// The test's name.
     #[label]
     pub(super) name: String,
@@ -36,15 +36,15 @@ pub(super) struct Test {
     pub(super) last: BTreeMap<String, Vec<Value>>,
     /// Data to send to a component.
     #[block(name = "input")]
-    pub(super) inputs: Vec<Input>,
+    pub(super) inputs: Vec<TestInput>,
     /// Expected output of a component.
     #[block(name = "output")]
-    pub(super) outputs: Vec<Output>,
+    pub(super) outputs: Vec<ExpectedOutput>,
 }
 
 /// Data to send to a component.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub(super) struct Input {
+pub(super) struct TestInput {
     /// The component ID.
     #[attr]
     pub(super) to: String,
@@ -67,7 +67,7 @@ pub(super) struct Input {
 
 /// Expected output of a component.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub(super) struct Output {
+pub(super) struct ExpectedOutput {
     /// The component ID.
     #[attr]
     pub(super) from: String,
@@ -105,7 +105,7 @@ pub(super) struct TestFile {
     /// The file with its tests blanked out, if it defines components.
     pub(super) components: Option<SourceFile>,
     /// The tests with their line numbers.
-    pub(super) tests: Vec<(u32, Test)>,
+    pub(super) tests: Vec<(u32, TestCase)>,
 }
 
 impl TestFile {
@@ -146,7 +146,7 @@ impl TestFile {
                     found.push(Diagnostic::error(&source, attribute.name.span, message));
                 }
                 Statement::Block(block) if block.name.dotted() == "test" => {
-                    let (test, error) = syntax::decode::<Test>(block, &evaluator);
+                    let (test, error) = syntax::decode::<TestCase>(block, &evaluator);
                     found.extend(error);
                     let line = source.line_of(block.span.start);
                     tests.extend(test.map(|test| (line, test)));
@@ -202,9 +202,9 @@ fn blank(text: &mut [u8], span: Span) {
     letters.filter(|it| **it != b'\n').for_each(|it| *it = b' ');
 }
 
-fn report_duplicate_names(source: &SourceFile, tests: &[(u32, Test)], found: &mut Diagnostics) {
+fn report_duplicate_names(source: &SourceFile, tests: &[(u32, TestCase)], found: &mut Diagnostics) {
     for (at, (line, test)) in tests.iter().enumerate() {
-        let same = |(_, other): &&(u32, Test)| other.name == test.name;
+        let same = |(_, other): &&(u32, TestCase)| other.name == test.name;
         if let Some((first, _)) = tests[..at].iter().find(same) {
             let message = format!(
                 "duplicate test {} on line {line}, first defined on line {first}",

@@ -24,11 +24,11 @@ use crate::{
         Batch, Context, MemoryBudget, Payload, Prometheus, QueueKey, RefusalKind, Signal, Tenant,
     },
     delivery::{Intake, body_of},
-    graph::{ComponentContext, Engine, Part, Stability, Tap, TestMode},
+    graph::{ComponentContext, Engine, Stability, Tap, TestMode, TestRole},
     registry,
     services::Services,
     telemetry::{Level, LogSettings, Logs},
-    test_mode::{self, Family, StandIn, text},
+    test_mode::{self, MockComponent, TelemetryFamily, text},
 };
 
 /// Memory budget for in-flight data.
@@ -59,7 +59,7 @@ pub(super) struct TestHarness {
     engine: Engine,
     services: Services,
     /// Each component's type and test role, by ID.
-    parts: BTreeMap<Arc<str>, (String, Part)>,
+    parts: BTreeMap<Arc<str>, (String, TestRole)>,
     captured: HashMap<String, CapturedOutput>,
     /// WAL readers and the number of records each has read, by queue name.
     readers: HashMap<String, (wal::Reader, u64)>,
@@ -117,11 +117,11 @@ impl TestHarness {
             let mut part = test_mode::part(&view.name);
             // An exporter that could not be built, for example because a file is missing, is
             // mocked.
-            if part == Part::Serves && !view.can_be_watched {
-                part = Part::Stands;
+            if part == TestRole::Serves && !view.can_be_watched {
+                part = TestRole::Stands;
             }
-            if part == Part::Stands {
-                let stand_in = StandIn::new(&engine, &view.id).await;
+            if part == TestRole::Stands {
+                let stand_in = MockComponent::new(&engine, &view.id).await;
                 engine.stand_in(&view.id, Arc::new(stand_in)).await;
             }
             parts.insert(view.id.clone(), (view.name.clone(), part));
@@ -158,7 +158,7 @@ impl TestHarness {
     ///
     /// # Errors
     /// Fails if no component has this ID.
-    fn part(&self, id: &str) -> Result<(&str, Part), String> {
+    fn part(&self, id: &str) -> Result<(&str, TestRole), String> {
         // An ID may end in `#endpoint`.
         let component = id.split('#').next().unwrap_or(id);
         if let Some((kind, part)) = self.parts.get(component) {
@@ -182,7 +182,7 @@ impl TestHarness {
         tenant: &str,
     ) -> Result<(), String> {
         let definition = registry::VOCABULARY.definition(self.part(id)?.0);
-        let family = definition.and_then(Family::of);
+        let family = definition.and_then(TelemetryFamily::of);
         let port = self.engine.port(id).await;
         let (Some(family), Some(port)) = (family, port) else {
             return Err(format!(
@@ -249,11 +249,11 @@ impl TestHarness {
             return Ok(());
         }
         let captured = CapturedOutput::default();
-        if part != Part::Serves {
+        if part != TestRole::Serves {
             let port = self.engine.port(id).await;
             let port = port.ok_or_else(|| format!("{id} has no data output"))?;
             let tap = match part {
-                Part::Runs => port.handed_on(),
+                TestRole::Runs => port.output_tap(),
                 _ => port.tap(),
             };
             tokio::spawn(listen(tap, captured.clone()));
@@ -268,7 +268,7 @@ impl TestHarness {
     /// Fails if the WAL cannot be read.
     pub(super) async fn output(&mut self, id: &str) -> Result<Vec<Batch>, String> {
         let captured = self.captured.get(id).cloned().unwrap_or_default();
-        if self.part(id)?.1 == Part::Serves {
+        if self.part(id)?.1 == TestRole::Serves {
             let new = self.read_queued(id).await?;
             lock(&captured).extend(new);
         }
@@ -329,7 +329,7 @@ impl TestHarness {
     pub(super) fn has_targets(&self, id: &str, data: &[Value]) -> bool {
         let kind = self.part(id).ok().map(|(kind, _)| kind);
         let definition = kind.and_then(|it| registry::VOCABULARY.definition(it));
-        are_targets(data) || definition.is_some_and(|it| Family::of(it).is_none())
+        are_targets(data) || definition.is_some_and(|it| TelemetryFamily::of(it).is_none())
     }
 
     /// Returns the targets that a component exports or, failing that, its `targets` argument.
@@ -418,7 +418,7 @@ impl TestHarness {
         let is_unread = |queue: wal::QueueStats| {
             let owner = QueueKey::parse(&queue.name).map(|(owner, _)| owner);
             let part = owner.and_then(|owner| self.parts.get(owner));
-            let runs = part.is_some_and(|(_, part)| *part == Part::Runs);
+            let runs = part.is_some_and(|(_, part)| *part == TestRole::Runs);
             let found = log
                 .find_queue(&queue.name)
                 .filter(|_| runs && queue.records > 0);

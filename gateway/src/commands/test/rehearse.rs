@@ -14,13 +14,13 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 
 use super::{super::fail, runner::with_harness};
 use crate::{
-    admin::{Answer, Finding, Task},
+    admin::{Answer, Task, TrialDiagnostic},
     app::trial::{alone, faults},
     commands::write_out,
     graph::{Stability, TestMode, standard_library},
     test_mode::{
         self,
-        text::{Shown, items},
+        text::{DisplayedFields, items},
     },
 };
 
@@ -57,8 +57,8 @@ pub fn rehearse() -> ExitCode {
 
 fn run_task(task: &Task) -> Answer {
     let found = faults(&alone(&task.after)).into_iter();
-    let found: Vec<Finding> = found
-        .map(|(line, is_error, message)| Finding {
+    let found: Vec<TrialDiagnostic> = found
+        .map(|(line, is_error, message)| TrialDiagnostic {
             line,
             is_error,
             message,
@@ -100,7 +100,7 @@ fn outcome(task: &Task, block: &str) -> Result<Vec<String>, String> {
             let actual = harness.output(&task.component).await?;
             let items = actual
                 .iter()
-                .flat_map(|batch| items(&batch.payload, Shown::ALL));
+                .flat_map(|batch| items(&batch.payload, DisplayedFields::ALL));
             let cut = |item: String| match item.char_indices().nth(CHARACTERS_MAX) {
                 Some((end, _)) => format!("{}…", &item[..end]),
                 None => item,

@@ -22,7 +22,7 @@ use tokio::runtime;
 use super::{
     super::sources::Sources,
     check,
-    file::{Input, Output, Test, TestFile},
+    file::{ExpectedOutput, TestCase, TestFile, TestInput},
     folder,
     harness::{PausedClock, TestHarness, are_targets},
 };
@@ -39,17 +39,17 @@ const GRACE: Duration = Duration::from_secs(1);
 const LOG_BYTES: u64 = 32 << 20;
 
 /// A step of a test.
-enum Event {
+enum TestEvent {
     /// Sends input to a component.
-    SendInput(Input, Vec<String>),
+    SendInput(TestInput, Vec<String>),
     /// Checks a component's output.
-    CheckOutput(Output, Option<Vec<Value>>),
+    CheckOutput(ExpectedOutput, Option<Vec<Value>>),
 }
 
 /// The schedule of a test.
-struct Plan {
+struct TestPlan {
     /// The steps in order, each with its time relative to the start.
-    events: Vec<(Duration, Event)>,
+    events: Vec<(Duration, TestEvent)>,
     /// Mock exports by component ID.
     exports: HashMap<String, Object>,
 }
@@ -60,7 +60,7 @@ struct Plan {
 /// Fails if the test cannot be set up.
 pub(super) fn run(
     file: &TestFile,
-    test: &Test,
+    test: &TestCase,
     options: &ConfigOptions,
 ) -> Result<Vec<String>, String> {
     let files = configuration(file, test, options)?;
@@ -72,7 +72,7 @@ pub(super) fn run(
         )
     });
     let begin = SystemTime::from(begin?);
-    let Plan { events, exports } = plan(file, test)?;
+    let TestPlan { events, exports } = plan(file, test)?;
     let test_mode = TestMode {
         part: test_mode::part,
         handle: test_mode::handle,
@@ -123,10 +123,10 @@ pub(super) fn with_harness<T>(
 /// Runs the steps in order.
 async fn run_steps(
     mut harness: TestHarness,
-    events: Vec<(Duration, Event)>,
+    events: Vec<(Duration, TestEvent)>,
 ) -> Result<Vec<String>, String> {
     for (_, event) in &events {
-        if let Event::CheckOutput(output, data) = event
+        if let TestEvent::CheckOutput(output, data) = event
             && !harness.has_targets(&output.from, data.as_deref().unwrap_or_default())
         {
             harness.watch(&output.from).await?;
@@ -139,10 +139,10 @@ async fn run_steps(
             now = at;
         }
         match event {
-            Event::SendInput(input, texts) => {
+            TestEvent::SendInput(input, texts) => {
                 harness.send_input(&input.to, &texts, &input.tenant).await?
             }
-            Event::CheckOutput(output, data) => {
+            TestEvent::CheckOutput(output, data) => {
                 failures.extend(check::check_output(&mut harness, &output, data).await?);
             }
         }
@@ -155,7 +155,7 @@ async fn run_steps(
 /// file.
 fn configuration(
     file: &TestFile,
-    test: &Test,
+    test: &TestCase,
     options: &ConfigOptions,
 ) -> Result<Vec<SourceFile>, String> {
     let mut files = Vec::new();
@@ -174,7 +174,7 @@ fn configuration(
 /// Loads the test's replacement modules, by import ID.
 fn modules(
     file: &TestFile,
-    test: &Test,
+    test: &TestCase,
     files: &[SourceFile],
 ) -> Result<HashMap<String, Module>, String> {
     let parsed = files.iter().map(|file| syntax::parse(file).0);
@@ -198,12 +198,12 @@ fn modules(
 }
 
 /// Builds the schedule of a test.
-fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
+fn plan(file: &TestFile, test: &TestCase) -> Result<TestPlan, String> {
     let folder = folder(file.source.name());
-    let first = test.first.iter().map(|(to, data)| Input {
+    let first = test.first.iter().map(|(to, data)| TestInput {
         to: to.clone(),
         data: data.clone(),
-        ..Input::default()
+        ..TestInput::default()
     });
     let (mut events, mut exports) = (Vec::new(), HashMap::new());
     for mut input in first.chain(test.inputs.iter().cloned()) {
@@ -224,15 +224,15 @@ fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
             exports.insert(input.to.clone(), input.exports.clone());
         }
         if !given.is_empty() {
-            events.push((input.at, Event::SendInput(input, given)));
+            events.push((input.at, TestEvent::SendInput(input, given)));
         }
     }
-    let last = test.last.iter().map(|(from, data)| Output {
+    let last = test.last.iter().map(|(from, data)| ExpectedOutput {
         from: from.clone(),
         data: Some(data.clone()),
-        ..Output::default()
+        ..ExpectedOutput::default()
     });
-    let outputs: Vec<Output> = test.outputs.iter().cloned().chain(last).collect();
+    let outputs: Vec<ExpectedOutput> = test.outputs.iter().cloned().chain(last).collect();
     if outputs.is_empty() {
         return Err("the test has no expectations; add outputs".to_owned());
     }
@@ -246,11 +246,14 @@ fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
             data.get_or_insert_default()
                 .extend(more.into_iter().map(Value::from));
         }
-        events.push((output.at.unwrap_or(end), Event::CheckOutput(output, data)));
+        events.push((
+            output.at.unwrap_or(end),
+            TestEvent::CheckOutput(output, data),
+        ));
     }
     // The sort is stable, so inputs precede checks at the same time.
     events.sort_by_key(|(at, _)| *at);
-    Ok(Plan { events, exports })
+    Ok(TestPlan { events, exports })
 }
 
 /// Converts values to strings.

@@ -7,39 +7,63 @@ use crate::{app::check, graph::Stability};
 #[test]
 fn suggested_rules_are_valid_configuration() {
     let forms = [
-        (Form::Otlp, Signal::Logs, Kind::Service("service.name")),
-        (Form::Otlp, Signal::Traces, Kind::Service("service.name")),
-        (Form::Otlp, Signal::Metrics, Kind::Metric),
-        (Form::Otlp, Signal::Metrics, Kind::Label),
-        (Form::Otlp, Signal::Logs, Kind::Label),
-        (Form::Otlp, Signal::Traces, Kind::Label),
-        (Form::Otlp, Signal::Traces, Kind::Resource),
-        (Form::Prometheus, Signal::Metrics, Kind::Service("job")),
-        (Form::Prometheus, Signal::Metrics, Kind::Metric),
-        (Form::Prometheus, Signal::Metrics, Kind::Label),
-        (Form::Loki, Signal::Logs, Kind::Service("app")),
-        (Form::Loki, Signal::Logs, Kind::Label),
         (
-            Form::Pyroscope,
+            DataModel::Otlp,
+            Signal::Logs,
+            UsageDimension::Service("service.name"),
+        ),
+        (
+            DataModel::Otlp,
+            Signal::Traces,
+            UsageDimension::Service("service.name"),
+        ),
+        (DataModel::Otlp, Signal::Metrics, UsageDimension::Metric),
+        (DataModel::Otlp, Signal::Metrics, UsageDimension::Label),
+        (DataModel::Otlp, Signal::Logs, UsageDimension::Label),
+        (DataModel::Otlp, Signal::Traces, UsageDimension::Label),
+        (DataModel::Otlp, Signal::Traces, UsageDimension::Resource),
+        (
+            DataModel::Prometheus,
+            Signal::Metrics,
+            UsageDimension::Service("job"),
+        ),
+        (
+            DataModel::Prometheus,
+            Signal::Metrics,
+            UsageDimension::Metric,
+        ),
+        (
+            DataModel::Prometheus,
+            Signal::Metrics,
+            UsageDimension::Label,
+        ),
+        (
+            DataModel::Loki,
+            Signal::Logs,
+            UsageDimension::Service("app"),
+        ),
+        (DataModel::Loki, Signal::Logs, UsageDimension::Label),
+        (
+            DataModel::Pyroscope,
             Signal::Profiles,
-            Kind::Service("service_name"),
+            UsageDimension::Service("service_name"),
         ),
     ];
     for (form, signal, kind) in forms {
         for name in ["shop", r#"a "b" \ (c) 'd' {é}"#] {
             let name = match kind {
-                Kind::Label => "pod",
+                UsageDimension::Label => "pod",
                 _ => name,
             };
-            let key = Key {
+            let key = UsageKey {
                 signal,
                 form,
                 kind,
                 name: name.into(),
             };
-            let Rule { component, text } = rule(&key).unwrap();
+            let SuggestedRule { component, text } = rule(&key).unwrap();
             let output = match form {
-                Form::Otlp => "output { }",
+                DataModel::Otlp => "output { }",
                 _ => "forward_to = []",
             };
             let whole = format!("{component} \"a\" {{\n{output}\n{text}\n}}\n");
@@ -48,10 +72,10 @@ fn suggested_rules_are_valid_configuration() {
             assert!(!found.has_errors(), "{whole}\n{}", found.render());
         }
     }
-    let nameless = Key {
+    let nameless = UsageKey {
         signal: Signal::Logs,
-        form: Form::Loki,
-        kind: Kind::Service("app"),
+        form: DataModel::Loki,
+        kind: UsageDimension::Service("app"),
         name: "".into(),
     };
     assert_eq!(rule(&nameless), None);
@@ -60,10 +84,10 @@ fn suggested_rules_are_valid_configuration() {
 #[test]
 fn essential_labels_are_never_dropped() {
     let rule_for = |name: &str| {
-        rule(&Key {
+        rule(&UsageKey {
             signal: Signal::Metrics,
-            form: Form::Prometheus,
-            kind: Kind::Label,
+            form: DataModel::Prometheus,
+            kind: UsageDimension::Label,
             name: name.into(),
         })
     };

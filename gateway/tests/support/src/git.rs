@@ -22,12 +22,12 @@ fn author() -> SignatureRef<'static> {
 }
 
 /// A repository without a working tree.
-pub struct Repository {
+pub struct BareRepository {
     store: gix::Repository,
     pub path: PathBuf,
 }
 
-impl Repository {
+impl BareRepository {
     pub fn new(path: &Path) -> Self {
         std::fs::create_dir_all(path).unwrap();
         let store = gix::ThreadSafeRepository::init_opts(

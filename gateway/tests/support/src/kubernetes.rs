@@ -27,7 +27,7 @@ pub type Instead = fn(&str) -> Option<Response<Body>>;
 
 /// The server's objects and the requests it has received.
 #[derive(Default)]
-struct State {
+struct ApiState {
     version: u64,
     /// Objects by list path and name.
     objects: BTreeMap<String, BTreeMap<String, Value>>,
@@ -41,12 +41,12 @@ struct State {
     /// Each open watch holds a reference.
     watches: Arc<()>,
     /// Container logs by pod path, with one entry per container instance.
-    logs: BTreeMap<String, Vec<Written>>,
+    logs: BTreeMap<String, Vec<ContainerLog>>,
 }
 
 /// The log of one container instance.
 #[derive(Default)]
-struct Written {
+struct ContainerLog {
     lines: Vec<(Timestamp, String)>,
     has_ended: bool,
     /// Each reader holds a reference.
@@ -54,8 +54,8 @@ struct Written {
 }
 
 /// A server on loopback. Watches end when it restarts.
-pub struct Api {
-    state: Arc<Mutex<State>>,
+pub struct MockApiServer {
+    state: Arc<Mutex<ApiState>>,
     /// Notified of each change.
     changed: watch::Sender<u64>,
     /// The public address. A relay to `behind` lets tests cut connections.
@@ -65,12 +65,12 @@ pub struct Api {
     relay: JoinSet<()>,
 }
 
-impl Api {
+impl MockApiServer {
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, behind) = (front.local_addr().unwrap(), listener.local_addr().unwrap());
-        let state: Arc<Mutex<State>> = Arc::default();
+        let state: Arc<Mutex<ApiState>> = Arc::default();
         let changed = watch::channel(0).0;
         let (shared, told) = (state.clone(), changed.clone());
         let router = Router::new()
@@ -101,7 +101,7 @@ impl Api {
         if let Some(last) = instances.last_mut() {
             last.has_ended = true;
         }
-        instances.push(Written::default());
+        instances.push(ContainerLog::default());
         let number = instances.len();
         drop(state);
         let last = match number {
@@ -191,7 +191,7 @@ impl Api {
     }
 
     /// Sends an event with a new resource version to the watchers of a path.
-    pub fn say(&self, path: &str, event: impl Fn(u64) -> Value) {
+    pub fn send_event(&self, path: &str, event: impl Fn(u64) -> Value) {
         let mut state = self.state.lock().unwrap();
         state.version += 1;
         let version = state.version;
@@ -234,7 +234,7 @@ async fn pass_on(front: TcpListener, behind: SocketAddr) {
 }
 
 fn answer(
-    state: &Arc<Mutex<State>>,
+    state: &Arc<Mutex<ApiState>>,
     changed: watch::Receiver<u64>,
     request: &Request,
 ) -> Response<Body> {
@@ -318,7 +318,7 @@ fn answer(
 
 /// Streams a container's log as a kubelet does.
 fn log(
-    state: &Arc<Mutex<State>>,
+    state: &Arc<Mutex<ApiState>>,
     changed: watch::Receiver<u64>,
     pod: &str,
     query: &str,

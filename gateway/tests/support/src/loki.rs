@@ -11,15 +11,15 @@ use axum::{
     routing::post,
 };
 
-pub use crate::store::Mood;
-use crate::store::{Inner, Store};
+pub use crate::store::ResponseMode;
+use crate::store::{MockStore, StoreState};
 
 /// A received entry: timestamp, line and structured metadata.
 pub type Arrived = (i64, String, Vec<(String, String)>);
 
 /// A mock Loki. When strict, it rejects lines that contain "poison" and stores the rest, like the
 /// real one.
-pub type Loki = Store<Arrived>;
+pub type Loki = MockStore<Arrived>;
 
 impl Loki {
     /// Starts the server and returns its address.
@@ -66,17 +66,17 @@ impl Loki {
     }
 }
 
-impl Inner<Arrived> {
+impl StoreState<Arrived> {
     fn take(&mut self, tenant: &str, request: &[u8]) -> (StatusCode, &'static str) {
         match self.mood {
-            Mood::Down => return (StatusCode::SERVICE_UNAVAILABLE, "empty ring"),
-            Mood::Busy => {
+            ResponseMode::Down => return (StatusCode::SERVICE_UNAVAILABLE, "empty ring"),
+            ResponseMode::Busy => {
                 return (
                     StatusCode::TOO_MANY_REQUESTS,
                     "Ingestion rate limit exceeded",
                 );
             }
-            Mood::Well | Mood::Strict => {}
+            ResponseMode::Well | ResponseMode::Strict => {}
         }
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         let mut poisoned = false;
@@ -84,7 +84,7 @@ impl Inner<Arrived> {
             let key = (tenant.to_owned(), text(stream.labels()));
             for entry in stream.entries() {
                 let line = text(entry.line());
-                if self.mood == Mood::Strict && line.contains("poison") {
+                if self.mood == ResponseMode::Strict && line.contains("poison") {
                     poisoned = true;
                     continue;
                 }

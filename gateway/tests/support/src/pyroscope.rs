@@ -14,24 +14,24 @@ use axum::{
 };
 use prost::Message;
 
-pub use crate::store::Mood;
-use crate::store::Store;
-pub use profile::{Profile, gzip};
+use crate::store::MockStore;
+pub use crate::store::ResponseMode;
+pub use profile::{PprofProfile, gzip};
 
 /// A body that is invalid in every `/ingest` format.
 pub const BAD: &[u8] = b"bad";
 
 /// A received profile.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Arrived {
-    Pushed(Profile),
+pub enum ReceivedProfile {
+    Pushed(PprofProfile),
     /// The query without the name and times, the content type, and the body.
     Ingested(String, String, Vec<u8>),
 }
 
 /// A mock Pyroscope. When down, it returns 503 for pushes and 422 for `/ingest`, like the real one.
 /// When strict, it rejects negative timestamps as too old, and fails on [`BAD`].
-pub type Pyroscope = Store<Arrived>;
+pub type Pyroscope = MockStore<ReceivedProfile>;
 
 impl Pyroscope {
     /// Starts the server and returns its address.
@@ -48,8 +48,8 @@ impl Pyroscope {
             .stream("", labels)
             .into_iter()
             .filter_map(|arrived| match arrived {
-                Arrived::Pushed(profile) => Some(profile.time),
-                Arrived::Ingested(..) => None,
+                ReceivedProfile::Pushed(profile) => Some(profile.time),
+                ReceivedProfile::Ingested(..) => None,
             });
         let mut times: Vec<i64> = pushed.collect();
         times.sort_unstable();
@@ -76,8 +76,8 @@ impl Pyroscope {
                 let mut gzip = flate2::read::GzDecoder::new(profile.bytes);
                 gzip.read_to_end(&mut plain).unwrap();
                 protos::pprof::check(&plain).unwrap();
-                let profile = Profile::decode(&*plain).unwrap();
-                came.push((labels.clone(), Arrived::Pushed(profile)));
+                let profile = PprofProfile::decode(&*plain).unwrap();
+                came.push((labels.clone(), ReceivedProfile::Pushed(profile)));
             }
         }
         pyroscope.take(&headers, body.len(), came, StatusCode::SERVICE_UNAVAILABLE)
@@ -109,7 +109,7 @@ impl Pyroscope {
             .get("content-type")
             .map(|kind| kind.to_str().unwrap());
         let kind = kind.unwrap_or_default().to_owned();
-        let arrived = Arrived::Ingested(rest.join("&"), kind, body.to_vec());
+        let arrived = ReceivedProfile::Ingested(rest.join("&"), kind, body.to_vec());
         let down = StatusCode::UNPROCESSABLE_ENTITY;
         pyroscope.take(&headers, body.len(), vec![(name, arrived)], down)
     }
@@ -118,29 +118,28 @@ impl Pyroscope {
         &self,
         headers: &HeaderMap,
         bytes: usize,
-        came: Vec<(String, Arrived)>,
+        came: Vec<(String, ReceivedProfile)>,
         down: StatusCode,
     ) -> Response {
         let tenant = headers.get("x-scope-orgid");
         let tenant = tenant.map_or("", |tenant| tenant.to_str().unwrap());
         let mut inner = self.lock();
-        let is_old = |arrived: &Arrived| matches!(arrived, Arrived::Pushed(one) if one.time < 0);
-        let is_bad =
-            |arrived: &Arrived| matches!(arrived, Arrived::Ingested(.., body) if body == BAD);
+        let is_old = |arrived: &ReceivedProfile| matches!(arrived, ReceivedProfile::Pushed(one) if one.time < 0);
+        let is_bad = |arrived: &ReceivedProfile| matches!(arrived, ReceivedProfile::Ingested(.., body) if body == BAD);
         let refused = match inner.mood {
-            Mood::Down => Some((down, "unavailable", "no healthy ingester")),
-            Mood::Busy => {
+            ResponseMode::Down => Some((down, "unavailable", "no healthy ingester")),
+            ResponseMode::Busy => {
                 let words = "push rate limit (4 MiB) exceeded while adding 1 MiB";
                 Some((StatusCode::TOO_MANY_REQUESTS, "resource_exhausted", words))
             }
-            Mood::Strict if came.iter().any(|(_, arrived)| is_old(arrived)) => {
+            ResponseMode::Strict if came.iter().any(|(_, arrived)| is_old(arrived)) => {
                 let words = "profile with labels '{}' is outside of ingestion window";
                 Some((StatusCode::BAD_REQUEST, "invalid_argument", words))
             }
-            Mood::Strict if came.iter().any(|(_, arrived)| is_bad(arrived)) => {
+            ResponseMode::Strict if came.iter().any(|(_, arrived)| is_bad(arrived)) => {
                 Some((down, "unknown", "cannot make a profile of it"))
             }
-            Mood::Well | Mood::Strict => None,
+            ResponseMode::Well | ResponseMode::Strict => None,
         };
         if let Some((status, code, message)) = refused {
             inner.answers.push((status.as_u16(), bytes));

@@ -11,7 +11,7 @@ use crate::wait_until;
 
 /// How the backend responds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Mood {
+pub enum ResponseMode {
     /// Stores everything.
     #[default]
     Well,
@@ -25,28 +25,28 @@ pub enum Mood {
 
 /// A mock backend that stores items of type `T`.
 #[derive(Debug)]
-pub struct Store<T>(Arc<Mutex<Inner<T>>>);
+pub struct MockStore<T>(Arc<Mutex<StoreState<T>>>);
 
 #[derive(Debug)]
-pub struct Inner<T> {
-    pub mood: Mood,
+pub struct StoreState<T> {
+    pub mood: ResponseMode,
     /// Items by tenant and labels, in arrival order.
     pub taken: BTreeMap<(String, String), Vec<T>>,
     /// The status of each response, with the uncompressed size of its request.
     pub answers: Vec<(u16, usize)>,
 }
 
-impl<T> Clone for Store<T> {
+impl<T> Clone for MockStore<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<T: Clone + Send + 'static> Store<T> {
+impl<T: Clone + Send + 'static> MockStore<T> {
     /// Starts the server and returns its address.
     pub async fn serve(routes: Router<Self>) -> (Self, String) {
-        let store = Self(Arc::new(Mutex::new(Inner {
-            mood: Mood::Well,
+        let store = Self(Arc::new(Mutex::new(StoreState {
+            mood: ResponseMode::Well,
             taken: BTreeMap::new(),
             answers: Vec::new(),
         })));
@@ -57,11 +57,11 @@ impl<T: Clone + Send + 'static> Store<T> {
         (store, address)
     }
 
-    pub fn lock(&self) -> MutexGuard<'_, Inner<T>> {
+    pub fn lock(&self) -> MutexGuard<'_, StoreState<T>> {
         self.0.lock().unwrap()
     }
 
-    pub fn set(&self, mood: Mood) {
+    pub fn set(&self, mood: ResponseMode) {
         self.lock().mood = mood;
     }
 

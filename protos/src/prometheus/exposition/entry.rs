@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use super::error::Problem;
-use super::line::Content;
+use super::line::LineContent;
 use super::protobuf;
-use super::series::{Dialect, Sink, unescape, utf8, walk, walk_exemplar};
+use super::series::{SeriesSink, TextDialect, unescape, utf8, walk, walk_exemplar};
 use crate::field::{self, Fields};
 use crate::prometheus::{LabelSet, MetricKind, NAME, format_float, labels, parse_float};
 
@@ -43,11 +43,11 @@ pub enum Entry<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Text<'a> {
     raw: &'a [u8],
-    escapes: Escapes,
+    escapes: EscapeMode,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Escapes {
+enum EscapeMode {
     None,
     All,
     /// HELP text in format 0.0.4, where quotes are not escaped.
@@ -97,7 +97,7 @@ pub struct Series<'a> {
 
 #[derive(Clone, Copy, Debug)]
 enum SeriesForm {
-    Text(Dialect, MetricKind),
+    Text(TextDialect, MetricKind),
     Protobuf,
 }
 
@@ -126,22 +126,22 @@ impl<'a> Entry<'a> {
     #[inline]
     pub(super) fn of_line(
         bytes: &'a [u8],
-        content: Content,
-        dialect: Dialect,
+        content: LineContent,
+        dialect: TextDialect,
         kind: MetricKind,
     ) -> Self {
         let name = |range| Text {
             raw: &bytes[range],
-            escapes: Escapes::All,
+            escapes: EscapeMode::All,
         };
         match content {
-            Content::Sample(sample) => {
+            LineContent::Sample(sample) => {
                 let series = Series {
                     raw: &bytes[sample.series],
                     form: SeriesForm::Text(dialect, kind),
                 };
                 Self::Sample(Sample {
-                    is_created: dialect == Dialect::OpenMetrics
+                    is_created: dialect == TextDialect::OpenMetrics
                         && kind.has_start()
                         && series.is_created(),
                     series,
@@ -156,21 +156,21 @@ impl<'a> Entry<'a> {
                     }),
                 })
             }
-            Content::Kind { family, kind } => Self::Kind {
+            LineContent::Kind { family, kind } => Self::Kind {
                 family: name(family),
                 kind,
             },
-            Content::Unit { family, unit } => Self::Unit {
+            LineContent::Unit { family, unit } => Self::Unit {
                 family: name(family),
                 unit: Text::verbatim(&bytes[unit]),
             },
-            Content::Help { family, text } => Self::Help {
+            LineContent::Help { family, text } => Self::Help {
                 family: name(family),
                 help: Text {
                     raw: &bytes[text],
                     escapes: match dialect {
-                        Dialect::Text => Escapes::NoQuotes,
-                        Dialect::OpenMetrics => Escapes::All,
+                        TextDialect::Text => EscapeMode::NoQuotes,
+                        TextDialect::OpenMetrics => EscapeMode::All,
                     },
                 },
             },
@@ -183,7 +183,7 @@ impl<'a> Text<'a> {
     pub(super) fn verbatim(raw: &'a [u8]) -> Self {
         Self {
             raw,
-            escapes: Escapes::None,
+            escapes: EscapeMode::None,
         }
     }
 
@@ -191,9 +191,9 @@ impl<'a> Text<'a> {
     pub fn plain(self) -> Cow<'a, str> {
         let text = utf8(self.raw);
         match self.escapes {
-            Escapes::None => Cow::Borrowed(text),
-            Escapes::All => unescape(text, true),
-            Escapes::NoQuotes => unescape(text, false),
+            EscapeMode::None => Cow::Borrowed(text),
+            EscapeMode::All => unescape(text, true),
+            EscapeMode::NoQuotes => unescape(text, false),
         }
     }
 }
@@ -238,7 +238,7 @@ impl<'a> Series<'a> {
         const SUFFIX: &[u8] = b"_created";
         if self.raw.first() == Some(&b'{') {
             let mut name = SuffixMatcher(SUFFIX, false);
-            let _ = walk(self.raw, 0, Dialect::OpenMetrics, &mut name);
+            let _ = walk(self.raw, 0, TextDialect::OpenMetrics, &mut name);
             return name.1;
         }
         let end = memchr::memchr(b'{', self.raw).unwrap_or(self.raw.len());
@@ -263,7 +263,7 @@ struct LabelCollector<'a> {
     number_label: Option<&'static str>,
 }
 
-impl Sink for LabelCollector<'_> {
+impl SeriesSink for LabelCollector<'_> {
     fn name(&mut self, name: &[u8]) {
         self.set.push(NAME, &unescape(utf8(name), true));
     }
@@ -284,7 +284,7 @@ impl Sink for LabelCollector<'_> {
 /// Checks whether the metric name has a suffix.
 struct SuffixMatcher(&'static [u8], bool);
 
-impl Sink for SuffixMatcher {
+impl SeriesSink for SuffixMatcher {
     fn name(&mut self, name: &[u8]) {
         self.1 = name.ends_with(self.0);
     }

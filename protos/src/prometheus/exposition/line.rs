@@ -4,22 +4,22 @@ use std::ops::Range;
 use std::str;
 
 use super::error::{LineError, Problem};
-use super::series::{Dialect, metric_name_end, quoted, skip_whitespace, walk, walk_exemplar};
+use super::series::{TextDialect, metric_name_end, quoted, skip_whitespace, walk, walk_exemplar};
 use crate::prometheus::{MetricKind, parse_float};
 
 /// A parsed line. Ranges are relative to the line.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Line {
+pub(super) enum ParsedLine {
     /// A comment or blank line.
     Nothing,
     /// `# EOF`.
     End,
-    Content(Content),
+    Content(LineContent),
 }
 
 /// The content of a line.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Content {
+pub(super) enum LineContent {
     Help {
         family: Range<usize>,
         text: Range<usize>,
@@ -56,14 +56,14 @@ pub(super) struct ExemplarRange {
 /// Parses a line of format 0.0.4 without its newline. A leading `expected` series is not parsed
 /// again.
 #[inline]
-pub(super) fn text(line: &[u8], expected: &[u8]) -> Result<Line, LineError> {
-    const DIALECT: Dialect = Dialect::Text;
+pub(super) fn text(line: &[u8], expected: &[u8]) -> Result<ParsedLine, LineError> {
+    const DIALECT: TextDialect = TextDialect::Text;
     let (start, end) = match known(line, expected) {
         Some(end) if line.get(skip_whitespace(line, end, DIALECT)) != Some(&b'{') => (0, end),
         _ => {
             let start = skip_whitespace(line, 0, DIALECT);
             match line.get(start) {
-                None => return Ok(Line::Nothing),
+                None => return Ok(ParsedLine::Nothing),
                 Some(b'#') => return comment(line, start),
                 Some(_) => (start, walk(line, start, DIALECT, &mut ())?),
             }
@@ -83,7 +83,7 @@ pub(super) fn text(line: &[u8], expected: &[u8]) -> Result<Line, LineError> {
             return Err(LineError::new(rest, Problem::EndOfLine));
         }
     }
-    Ok(Line::Content(Content::Sample(SampleLine {
+    Ok(ParsedLine::Content(LineContent::Sample(SampleLine {
         series: start..end,
         value,
         timestamp,
@@ -93,13 +93,13 @@ pub(super) fn text(line: &[u8], expected: &[u8]) -> Result<Line, LineError> {
 
 /// Parses an OpenMetrics line without its newline.
 #[inline]
-pub(super) fn open_metrics(line: &[u8], expected: &[u8]) -> Result<Line, LineError> {
+pub(super) fn open_metrics(line: &[u8], expected: &[u8]) -> Result<ParsedLine, LineError> {
     let end = match known(line, expected) {
         Some(end) => end,
         None => match line.first() {
             None => return Err(LineError::new(0, Problem::BlankLine)),
             Some(b'#') => return metadata(line),
-            Some(_) => walk(line, 0, Dialect::OpenMetrics, &mut ())?,
+            Some(_) => walk(line, 0, TextDialect::OpenMetrics, &mut ())?,
         },
     };
     let (value, at) = number(line, end, Problem::Value)?;
@@ -119,7 +119,7 @@ pub(super) fn open_metrics(line: &[u8], expected: &[u8]) -> Result<Line, LineErr
     if at < line.len() {
         return Err(LineError::new(at, Problem::EndOfLine));
     }
-    Ok(Line::Content(Content::Sample(SampleLine {
+    Ok(ParsedLine::Content(LineContent::Sample(SampleLine {
         series: 0..end,
         value,
         timestamp,
@@ -195,8 +195,8 @@ fn digits(text: &[u8]) -> Option<i64> {
 }
 
 /// Parses a 0.0.4 comment line whose `#` is at `hash`.
-fn comment(line: &[u8], hash: usize) -> Result<Line, LineError> {
-    let word = skip_whitespace(line, hash + 1, Dialect::Text);
+fn comment(line: &[u8], hash: usize) -> Result<ParsedLine, LineError> {
+    let word = skip_whitespace(line, hash + 1, TextDialect::Text);
     let is = |expected: &[u8]| {
         word > hash + 1
             && rest(line, word).starts_with(expected)
@@ -204,9 +204,9 @@ fn comment(line: &[u8], hash: usize) -> Result<Line, LineError> {
     };
     let is_help = is(b"HELP");
     if !is_help && !is(b"TYPE") {
-        return Ok(Line::Nothing);
+        return Ok(ParsedLine::Nothing);
     }
-    let name = skip_whitespace(line, word + 4, Dialect::Text);
+    let name = skip_whitespace(line, word + 4, TextDialect::Text);
     let (family, end) = family(line, name)?;
     // The text is optional and follows the name after one separator byte.
     let text = (end + 1).min(line.len())..line.len();
@@ -215,13 +215,13 @@ fn comment(line: &[u8], hash: usize) -> Result<Line, LineError> {
     }
     let kind = MetricKind::from_text(&line[text.clone()]);
     let kind = kind.ok_or(LineError::new(text.start, Problem::Kind))?;
-    Ok(Line::Content(Content::Kind { family, kind }))
+    Ok(ParsedLine::Content(LineContent::Kind { family, kind }))
 }
 
 /// Parses an OpenMetrics line that starts with `#`.
-fn metadata(line: &[u8]) -> Result<Line, LineError> {
+fn metadata(line: &[u8]) -> Result<ParsedLine, LineError> {
     if line == b"# EOF" {
-        return Ok(Line::End);
+        return Ok(ParsedLine::End);
     }
     let keyword = ["# HELP ", "# TYPE ", "# UNIT "]
         .into_iter()
@@ -239,14 +239,17 @@ fn metadata(line: &[u8]) -> Result<Line, LineError> {
         "# TYPE " => {
             let kind = MetricKind::from_open_metrics(&line[text.clone()]);
             let kind = kind.ok_or(LineError::new(text.start, Problem::Kind))?;
-            Ok(Line::Content(Content::Kind { family, kind }))
+            Ok(ParsedLine::Content(LineContent::Kind { family, kind }))
         }
         _ => {
             let unit = &line[text.clone()];
             let stem = line[family.clone()].strip_suffix(unit);
             let is_suffix = unit.is_empty() || stem.is_some_and(|stem| stem.ends_with(b"_"));
             if is_suffix && str::from_utf8(unit).is_ok() {
-                Ok(Line::Content(Content::Unit { family, unit: text }))
+                Ok(ParsedLine::Content(LineContent::Unit {
+                    family,
+                    unit: text,
+                }))
             } else {
                 Err(LineError::new(text.start, Problem::Unit))
             }
@@ -254,9 +257,9 @@ fn metadata(line: &[u8]) -> Result<Line, LineError> {
     }
 }
 
-fn help(line: &[u8], family: Range<usize>, text: Range<usize>) -> Result<Line, LineError> {
+fn help(line: &[u8], family: Range<usize>, text: Range<usize>) -> Result<ParsedLine, LineError> {
     match str::from_utf8(&line[text.clone()]) {
-        Ok(_) => Ok(Line::Content(Content::Help { family, text })),
+        Ok(_) => Ok(ParsedLine::Content(LineContent::Help { family, text })),
         Err(error) => Err(LineError::new(
             text.start + error.valid_up_to(),
             Problem::Utf8,

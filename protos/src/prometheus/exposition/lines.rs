@@ -8,7 +8,7 @@ use super::error::{LineError, ParseError, Place as At, Problem};
 
 /// Buffered input, from the first byte still needed.
 #[derive(Debug)]
-pub(super) struct Lines {
+pub(super) struct LineBuffer {
     buffer: Vec<u8>,
     /// Start of the next line.
     at: usize,
@@ -32,7 +32,7 @@ pub(super) struct LineRange {
     pub(super) extended: bool,
 }
 
-impl Lines {
+impl LineBuffer {
     pub(super) fn new(line_bytes: usize) -> Self {
         Self {
             buffer: Vec::new(),

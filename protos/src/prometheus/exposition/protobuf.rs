@@ -17,7 +17,7 @@ use crate::varint;
 /// fields and any bucket bound or quantile.
 pub(super) const NAME_END: u8 = 0xff;
 
-/// Field number of a label, as in `Metric`.
+/// Field number of a label, as in `CurrentMetric`.
 pub(super) const LABEL: u32 = 1;
 
 /// Field number of a bucket's upper bound.
@@ -31,7 +31,7 @@ const VARINT_BYTES: usize = 10;
 
 /// Reads delimited families.
 #[derive(Debug)]
-pub(super) struct Protobuf {
+pub(super) struct ProtobufParser {
     buffer: Vec<u8>,
     /// Start of the next field or the current metric.
     at: usize,
@@ -39,8 +39,8 @@ pub(super) struct Protobuf {
     before: u64,
     /// Remaining bytes of the family from `at`; `None` between families.
     left: Option<u64>,
-    family: Family,
-    metric: Option<Metric>,
+    family: CurrentFamily,
+    metric: Option<CurrentMetric>,
     /// Key of the last returned series.
     key: Vec<u8>,
     /// The last returned native histogram.
@@ -50,16 +50,16 @@ pub(super) struct Protobuf {
 }
 
 #[derive(Debug, Default)]
-struct Family {
+struct CurrentFamily {
     name: String,
-    kind: Option<Kind>,
+    kind: Option<FamilyKind>,
     /// Whether one of its metrics was read.
     begun: bool,
 }
 
 /// The metric types of `io.prometheus.client`, in number order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum FamilyKind {
     Counter,
     Gauge,
     Summary,
@@ -70,7 +70,7 @@ enum Kind {
 
 /// The metric whose series are being returned. Offsets are relative to its start.
 #[derive(Clone, Debug)]
-struct Metric {
+struct CurrentMetric {
     /// Total length including tag and length prefix.
     length: usize,
     /// Offset of its content.
@@ -79,12 +79,12 @@ struct Metric {
     value: std::ops::Range<usize>,
     timestamp: Option<i64>,
     start_timestamp: Option<i64>,
-    next: Step,
+    next: SeriesStep,
 }
 
 /// The next series of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum SeriesStep {
     Number,
     Native,
     Count,
@@ -103,14 +103,14 @@ enum FieldRead {
     Field(u32, Option<std::ops::Range<usize>>, u64, usize),
 }
 
-impl Protobuf {
+impl ProtobufParser {
     pub(super) fn new(options: Options) -> Self {
         Self {
             buffer: Vec::new(),
             at: 0,
             before: 0,
             left: None,
-            family: Family::default(),
+            family: CurrentFamily::default(),
             metric: None,
             key: Vec::new(),
             histogram: Vec::new(),
@@ -175,7 +175,7 @@ impl Protobuf {
         };
         self.at = end;
         self.left = Some(length);
-        self.family = Family::default();
+        self.family = CurrentFamily::default();
         Ok(Some(()))
     }
 
@@ -272,14 +272,15 @@ impl Protobuf {
                 unit => Some(FamilyMetadata::Unit(unit.to_owned())),
             },
             (3, None) => {
-                let kind = Kind::from_number(value).ok_or_else(|| self.error(Problem::Kind))?;
+                let kind =
+                    FamilyKind::from_number(value).ok_or_else(|| self.error(Problem::Kind))?;
                 self.family.kind = Some(kind);
                 (!self.family.name.is_empty()).then_some(FamilyMetadata::Kind)
             }
             (4, Some(range)) => {
                 // Proto3 encoders omit type 0, which is counter.
                 let unsaid = self.family.kind.is_none();
-                self.family.kind.get_or_insert(Kind::Counter);
+                self.family.kind.get_or_insert(FamilyKind::Counter);
                 self.family.begun = true;
                 let metric = self.open(range, length);
                 self.metric = Some(metric.map_err(|problem| self.error(problem))?);
@@ -299,9 +300,9 @@ impl Protobuf {
     }
 
     /// Validates and opens the metric at `range`, whose field is `length` bytes long.
-    fn open(&self, range: std::ops::Range<usize>, length: usize) -> Result<Metric, Problem> {
+    fn open(&self, range: std::ops::Range<usize>, length: usize) -> Result<CurrentMetric, Problem> {
         let message = &self.buffer[range.clone()];
-        let kind = self.family.kind.unwrap_or(Kind::Counter);
+        let kind = self.family.kind.unwrap_or(FamilyKind::Counter);
         let start = range.start - self.at;
         // A missing value defaults to 0.
         let mut value = start..start;
@@ -324,7 +325,7 @@ impl Protobuf {
         whole(content)?;
         let native =
             kind.is_histogram() && self.options.native_histograms && histogram::is_native(content);
-        Ok(Metric {
+        Ok(CurrentMetric {
             length,
             start,
             timestamp,
@@ -334,15 +335,15 @@ impl Protobuf {
                 .map(milliseconds),
             value,
             next: match kind {
-                _ if native => Step::Native,
-                Kind::Counter | Kind::Gauge | Kind::Untyped => Step::Number,
-                _ => Step::Count,
+                _ if native => SeriesStep::Native,
+                FamilyKind::Counter | FamilyKind::Gauge | FamilyKind::Untyped => SeriesStep::Number,
+                _ => SeriesStep::Count,
             },
         })
     }
 
     /// Returns the next step of the current metric, and closes the metric after its last.
-    fn step(&mut self) -> Result<Option<Step>, ParseError> {
+    fn step(&mut self) -> Result<Option<SeriesStep>, ParseError> {
         let Some(metric) = &self.metric else {
             return Ok(None);
         };
@@ -353,31 +354,31 @@ impl Protobuf {
         };
         let step = metric.next;
         let next = match step {
-            Step::Native
+            SeriesStep::Native
                 if self.options.classic_histograms && field::bytes(value, parts).is_some() =>
             {
-                Step::Count
+                SeriesStep::Count
             }
-            Step::Number | Step::Native => Step::Done,
-            Step::Count => Step::Sum,
-            Step::Sum => next_part(value, 0, is_histogram, false),
-            Step::Part(at, infinite) => match part(value, at) {
+            SeriesStep::Number | SeriesStep::Native => SeriesStep::Done,
+            SeriesStep::Count => SeriesStep::Sum,
+            SeriesStep::Sum => next_part(value, 0, is_histogram, false),
+            SeriesStep::Part(at, infinite) => match part(value, at) {
                 Some((message, end)) => {
                     whole(message).map_err(|problem| self.error(problem))?;
                     let is_infinite = is_histogram && bound(message) == f64::INFINITY;
                     next_part(value, end, is_histogram, infinite || is_infinite)
                 }
                 // The implicit `+Inf` bucket.
-                None => Step::Done,
+                None => SeriesStep::Done,
             },
-            Step::Done => {
+            SeriesStep::Done => {
                 self.at += metric.length;
                 self.metric = None;
                 return Ok(None);
             }
         };
-        if step == Step::Native {
-            let is_gauge = self.family.kind == Some(Kind::GaugeHistogram);
+        if step == SeriesStep::Native {
+            let is_gauge = self.family.kind == Some(FamilyKind::GaugeHistogram);
             self.histogram.clear();
             histogram::translate(value, is_gauge, &mut self.histogram);
             let checked = check_histogram(&self.histogram);
@@ -390,17 +391,17 @@ impl Protobuf {
     }
 
     /// Builds the entry for a step of the current metric.
-    fn entry(&mut self, step: Step) -> Entry<'_> {
+    fn entry(&mut self, step: SeriesStep) -> Entry<'_> {
         let Some(metric) = self.metric.clone() else {
             return self.metadata(&FamilyMetadata::Kind);
         };
-        let kind = self.family.kind.unwrap_or(Kind::Counter);
+        let kind = self.family.kind.unwrap_or(FamilyKind::Counter);
         self.write_key(step, kind, &metric);
         let bytes = &self.buffer[self.at..];
         let value = &bytes[metric.value.clone()];
         let series = Series::of_protobuf(&self.key);
         let (timestamp, start) = (metric.timestamp, metric.start_timestamp);
-        if step == Step::Native {
+        if step == SeriesStep::Native {
             return Entry::Histogram(Histogram {
                 series,
                 encoded: &self.histogram,
@@ -410,12 +411,12 @@ impl Protobuf {
             });
         }
         let part = match step {
-            Step::Part(at, _) => part(value, at).map(|(message, _)| message),
+            SeriesStep::Part(at, _) => part(value, at).map(|(message, _)| message),
             _ => None,
         };
         let exemplar = match (kind, step) {
-            (Kind::Counter, _) => field::bytes(value, 2),
-            (_, Step::Part(..)) if kind.is_histogram() => {
+            (FamilyKind::Counter, _) => field::bytes(value, 2),
+            (_, SeriesStep::Part(..)) if kind.is_histogram() => {
                 part.and_then(|part| field::bytes(part, 3))
             }
             _ => None,
@@ -431,15 +432,15 @@ impl Protobuf {
     }
 
     /// Builds the series key.
-    fn write_key(&mut self, step: Step, kind: Kind, metric: &Metric) {
+    fn write_key(&mut self, step: SeriesStep, kind: FamilyKind, metric: &CurrentMetric) {
         let bytes = &self.buffer[self.at..];
         let value = &bytes[metric.value.clone()];
         self.key.clear();
         self.key.extend_from_slice(self.family.name.as_bytes());
         let suffix = match step {
-            Step::Count => "_count",
-            Step::Sum => "_sum",
-            Step::Part(..) if kind.is_histogram() => "_bucket",
+            SeriesStep::Count => "_count",
+            SeriesStep::Sum => "_sum",
+            SeriesStep::Part(..) if kind.is_histogram() => "_bucket",
             _ => "",
         };
         self.key.extend_from_slice(suffix.as_bytes());
@@ -448,7 +449,7 @@ impl Protobuf {
         for label in Fields::new(&bytes[metric.start..end]).filter(|field| field.number == LABEL) {
             self.key.extend_from_slice(label.raw);
         }
-        if let Step::Part(at, _) = step {
+        if let SeriesStep::Part(at, _) = step {
             let number = if kind.is_histogram() {
                 part(value, at).map_or(f64::INFINITY, |(bucket, _)| bound(bucket))
             } else {
@@ -466,7 +467,7 @@ impl Protobuf {
         let kind = self
             .family
             .kind
-            .map_or(MetricKind::Unknown, Kind::metric_kind);
+            .map_or(MetricKind::Unknown, FamilyKind::metric_kind);
         let family = &self.family.name;
         if let FamilyMetadata::Help(text) | FamilyMetadata::Unit(text) = metadata_field {
             self.histogram.extend_from_slice(text.as_bytes());
@@ -496,7 +497,7 @@ enum FamilyMetadata {
     Kind,
 }
 
-impl Kind {
+impl FamilyKind {
     fn from_number(number: u64) -> Option<Self> {
         [
             Self::Counter,
@@ -548,30 +549,30 @@ impl Kind {
 }
 
 /// The sample value for a step.
-fn number(step: Step, kind: Kind, value: &[u8], part: Option<&[u8]>) -> f64 {
+fn number(step: SeriesStep, kind: FamilyKind, value: &[u8], part: Option<&[u8]>) -> f64 {
     let is_histogram = kind.is_histogram();
     let count = || match (is_histogram, double(value, 4)) {
         (true, float) if float != 0.0 => float,
         _ => field::varint(value, 1) as f64,
     };
     match (step, part) {
-        (Step::Count, _) => count(),
-        (Step::Sum, _) => double(value, 2),
-        (Step::Part(..), Some(part)) if is_histogram => match double(part, 4) {
+        (SeriesStep::Count, _) => count(),
+        (SeriesStep::Sum, _) => double(value, 2),
+        (SeriesStep::Part(..), Some(part)) if is_histogram => match double(part, 4) {
             0.0 => field::varint(part, 1) as f64,
             float => float,
         },
-        (Step::Part(..), Some(part)) => double(part, 2),
-        (Step::Part(..), None) => count(),
+        (SeriesStep::Part(..), Some(part)) => double(part, 2),
+        (SeriesStep::Part(..), None) => count(),
         _ => double(value, 1),
     }
 }
 
 /// Returns the step for the bucket or quantile at or after `at`, or for the implicit `+Inf` bucket.
-fn next_part(value: &[u8], at: usize, is_histogram: bool, infinite: bool) -> Step {
+fn next_part(value: &[u8], at: usize, is_histogram: bool, infinite: bool) -> SeriesStep {
     match part(value, at) {
-        None if !is_histogram || infinite => Step::Done,
-        _ => Step::Part(at, infinite),
+        None if !is_histogram || infinite => SeriesStep::Done,
+        _ => SeriesStep::Part(at, infinite),
     }
 }
 

@@ -10,7 +10,7 @@ use super::error::{LineError, Problem};
 
 /// The text format variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Dialect {
+pub(super) enum TextDialect {
     /// Format 0.0.4: allows whitespace between tokens, missing commas and newlines in quotes.
     Text,
     /// OpenMetrics: strict grammar.
@@ -18,13 +18,13 @@ pub(super) enum Dialect {
 }
 
 /// Receives the parsed name and labels as valid UTF-8, still escaped.
-pub(super) trait Sink {
+pub(super) trait SeriesSink {
     fn name(&mut self, name: &[u8]);
     fn label(&mut self, name: &[u8], value: &[u8]);
 }
 
 /// Discards everything.
-impl Sink for () {
+impl SeriesSink for () {
     #[inline(always)]
     fn name(&mut self, _: &[u8]) {}
 
@@ -34,10 +34,10 @@ impl Sink for () {
 
 /// Parses the series at `start` and returns its end.
 #[inline]
-pub(super) fn walk<S: Sink>(
+pub(super) fn walk<S: SeriesSink>(
     line: &[u8],
     start: usize,
-    dialect: Dialect,
+    dialect: TextDialect,
     sink: &mut S,
 ) -> Result<usize, LineError> {
     let end = metric_name_end(line, start);
@@ -59,12 +59,12 @@ pub(super) fn walk<S: Sink>(
 }
 
 /// Parses an exemplar's labels after the opening brace.
-pub(super) fn walk_exemplar<S: Sink>(
+pub(super) fn walk_exemplar<S: SeriesSink>(
     line: &[u8],
     start: usize,
     sink: &mut S,
 ) -> Result<usize, LineError> {
-    let dialect = Dialect::OpenMetrics;
+    let dialect = TextDialect::OpenMetrics;
     let mut at = start;
     loop {
         if line.get(at) == Some(&b'}') {
@@ -77,10 +77,10 @@ pub(super) fn walk_exemplar<S: Sink>(
 }
 
 /// Parses from after `{` to after `}`. One entry may be a quoted metric name.
-fn braces<S: Sink>(
+fn braces<S: SeriesSink>(
     line: &[u8],
     start: usize,
-    dialect: Dialect,
+    dialect: TextDialect,
     mut named: bool,
     sink: &mut S,
 ) -> Result<usize, LineError> {
@@ -130,10 +130,10 @@ fn label_name(line: &[u8], at: usize) -> Result<(&[u8], usize), LineError> {
 
 /// Parses `="value"` at `at` and returns its end.
 #[inline]
-fn label_value<S: Sink>(
+fn label_value<S: SeriesSink>(
     line: &[u8],
     at: usize,
-    dialect: Dialect,
+    dialect: TextDialect,
     name: &[u8],
     sink: &mut S,
 ) -> Result<usize, LineError> {
@@ -151,11 +151,11 @@ fn label_value<S: Sink>(
 
 /// Returns the start of the next label or the closing brace.
 #[inline]
-fn next_label(line: &[u8], at: usize, dialect: Dialect) -> Result<usize, LineError> {
+fn next_label(line: &[u8], at: usize, dialect: TextDialect) -> Result<usize, LineError> {
     let at = skip_whitespace(line, at, dialect);
     match (line.get(at), dialect) {
         (Some(b','), _) => Ok(skip_whitespace(line, at + 1, dialect)),
-        (Some(b'}'), _) | (_, Dialect::Text) => Ok(at),
+        (Some(b'}'), _) | (_, TextDialect::Text) => Ok(at),
         _ => Err(LineError::new(at, Problem::CommaOrBrace)),
     }
 }
@@ -246,8 +246,8 @@ static CLASSES: [u8; 256] = {
 
 /// Skips whitespace, which only format 0.0.4 allows between tokens.
 #[inline(always)]
-pub(super) fn skip_whitespace(line: &[u8], mut at: usize, dialect: Dialect) -> usize {
-    if dialect == Dialect::Text {
+pub(super) fn skip_whitespace(line: &[u8], mut at: usize, dialect: TextDialect) -> usize {
+    if dialect == TextDialect::Text {
         while matches!(line.get(at), Some(b' ' | b'\t')) {
             at += 1;
         }

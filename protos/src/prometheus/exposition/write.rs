@@ -36,12 +36,12 @@ const PLAIN_MIN: f64 = 1e-5;
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Exposition {
-    families: HashMap<String, Block>,
+    families: HashMap<String, FamilyBlock>,
 }
 
 /// The lines of a family.
 #[derive(Clone, Debug)]
-struct Block {
+struct FamilyBlock {
     name: String,
     text: String,
     /// Length of the HELP and TYPE lines in `text`.
@@ -51,7 +51,7 @@ struct Block {
 /// Adds samples to one family.
 #[derive(Debug)]
 pub struct FamilyWriter<'a> {
-    block: &'a mut Block,
+    block: &'a mut FamilyBlock,
 }
 
 impl Exposition {
@@ -70,13 +70,13 @@ impl Exposition {
         let block = self
             .families
             .entry_ref(name.as_ref())
-            .or_insert_with(|| Block::new(&name, help, kind));
+            .or_insert_with(|| FamilyBlock::new(&name, help, kind));
         FamilyWriter { block }
     }
 
     /// Returns the text, omitting families without samples.
     pub fn finish(self) -> String {
-        let mut blocks: Vec<Block> = self.families.into_values().collect();
+        let mut blocks: Vec<FamilyBlock> = self.families.into_values().collect();
         blocks.retain(|block| block.text.len() > block.head);
         blocks.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         let mut text = String::with_capacity(blocks.iter().map(|block| block.text.len()).sum());
@@ -87,7 +87,7 @@ impl Exposition {
     }
 }
 
-impl Block {
+impl FamilyBlock {
     fn new(name: &str, help: &str, kind: MetricKind) -> Self {
         let mut text = String::new();
         if !help.is_empty() {
@@ -130,7 +130,7 @@ impl FamilyWriter<'_> {
     }
 
     fn series(&mut self, suffix: &str, labels: &[(&str, &str)], value: f64) {
-        let Block { name, text, .. } = &mut *self.block;
+        let FamilyBlock { name, text, .. } = &mut *self.block;
         text.push_str(name);
         text.push_str(suffix);
         for (index, (name, value)) in labels.iter().enumerate() {

@@ -4,7 +4,7 @@ use crate::field;
 use crate::prometheus::histogram::{
     CUSTOM, check_histogram, fixed64s, unzigzag32, varints, write_bytes, write_double, write_varint,
 };
-use crate::prometheus::spans::{NEGATIVE, POSITIVE, Side, zigzag};
+use crate::prometheus::spans::{NEGATIVE, POSITIVE, SpanBuffers, zigzag};
 
 /// Highest Prometheus schema. Finer OTLP scales are downscaled.
 const SCHEMA_MAX: i32 = 8;
@@ -17,13 +17,13 @@ const ZERO_THRESHOLD: f64 = 1e-128;
 
 /// Reusable buffers for one histogram.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Buckets {
-    positive: Side,
-    negative: Side,
+pub(super) struct BucketBuffers {
+    positive: SpanBuffers,
+    negative: SpanBuffers,
     packed: Vec<u8>,
 }
 
-impl Buckets {
+impl BucketBuffers {
     /// Converts an encoded `ExponentialHistogramDataPoint`. Returns false, leaving `out` unusable,
     /// if the scale is too low or the counts are inconsistent.
     pub(super) fn exponential(&mut self, point: &[u8], out: &mut Vec<u8>) -> bool {
@@ -89,7 +89,7 @@ impl Buckets {
 
 /// Adds the buckets of one side, merging `2^coarser` into one. OTLP indexes a bucket by its lower
 /// bound, Prometheus by its upper bound.
-fn merge(side: &mut Side, buckets: &[u8], coarser: u32) {
+fn merge(side: &mut SpanBuffers, buckets: &[u8], coarser: u32) {
     let offset = i64::from(unzigzag32(field::varint(buckets, 1)));
     let (mut index, mut sum) = (0, 0u64);
     for (place, count) in varints(buckets, 2).enumerate() {

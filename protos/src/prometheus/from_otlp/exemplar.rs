@@ -13,7 +13,7 @@ const LABEL_CHARS_MAX: usize = 128;
 
 /// An exemplar with encoded labels.
 #[derive(Clone, Debug)]
-pub(super) struct Exemplar {
+pub(super) struct EncodedExemplar {
     pub(super) labels: Vec<u8>,
     pub(super) value: f64,
     /// Unix milliseconds.
@@ -22,15 +22,20 @@ pub(super) struct Exemplar {
 
 /// Returns the exemplars in field `number` of a data point, sorted by time. The point's timestamp
 /// is the default.
-pub(super) fn of_point(point: &[u8], number: u32, time: i64, set: &mut LabelSet) -> Vec<Exemplar> {
-    let mut exemplars: Vec<Exemplar> = field::all(point, number)
+pub(super) fn of_point(
+    point: &[u8],
+    number: u32,
+    time: i64,
+    set: &mut LabelSet,
+) -> Vec<EncodedExemplar> {
+    let mut exemplars: Vec<EncodedExemplar> = field::all(point, number)
         .filter_map(|message| read(message, time, set))
         .collect();
     exemplars.sort_by_key(|exemplar| exemplar.time);
     exemplars
 }
 
-fn read(message: &[u8], point_time: i64, set: &mut LabelSet) -> Option<Exemplar> {
+fn read(message: &[u8], point_time: i64, set: &mut LabelSet) -> Option<EncodedExemplar> {
     let (mut value, mut time) = (0.0, 0);
     set.clear();
     for found in Fields::new(message) {
@@ -47,7 +52,7 @@ fn read(message: &[u8], point_time: i64, set: &mut LabelSet) -> Option<Exemplar>
     let mut labels = Vec::new();
     set.encode(&mut labels).ok()?;
     let time = if time == 0 { point_time } else { time };
-    Some(Exemplar {
+    Some(EncodedExemplar {
         labels,
         value,
         time,

@@ -1,7 +1,7 @@
 //! Converts one data point to one or more series.
 
-use super::exemplar::{self, Exemplar};
-use super::{Converter, OutputLimitError, Request};
+use super::exemplar::{self, EncodedExemplar};
+use super::{Converter, OutputLimitError, ResourceContext};
 use crate::field::{self, Fields, Value};
 use crate::prometheus::histogram::fixed64s;
 use crate::prometheus::{STALE_HISTOGRAM, STALE_NAN, without_observations};
@@ -12,7 +12,7 @@ const NO_VALUE: u32 = 1;
 
 /// The timestamps of a data point.
 #[derive(Clone, Copy)]
-struct Times {
+struct PointTimes {
     /// Unix milliseconds.
     time: i64,
     start: Option<i64>,
@@ -20,7 +20,7 @@ struct Times {
     is_stale: bool,
 }
 
-impl Times {
+impl PointTimes {
     fn of(point: DataPoint<'_>) -> Self {
         let milliseconds = |nanoseconds: u64| (nanoseconds / 1_000_000) as i64;
         let time = milliseconds(point.time_unix_nano());
@@ -44,7 +44,7 @@ impl Converter {
     /// Writes the series of a point.
     pub(super) fn point(
         &mut self,
-        request: &mut Request<'_, '_>,
+        request: &mut ResourceContext<'_, '_>,
         is_monotonic: bool,
         name: &str,
         point: DataPoint<'_>,
@@ -60,7 +60,7 @@ impl Converter {
         } else {
             self.add(point.attributes())
         }
-        let times = Times::of(point);
+        let times = PointTimes::of(point);
         match point.kind() {
             Kind::Gauge => self.number(request, name, value(point), times.without_start(), &[]),
             Kind::Sum if !is_monotonic => {
@@ -85,18 +85,23 @@ impl Converter {
         }
     }
 
-    fn exemplars(&mut self, point: DataPoint<'_>, number: u32, times: Times) -> Vec<Exemplar> {
+    fn exemplars(
+        &mut self,
+        point: DataPoint<'_>,
+        number: u32,
+        times: PointTimes,
+    ) -> Vec<EncodedExemplar> {
         exemplar::of_point(point.bytes(), number, times.time, &mut self.exemplar)
     }
 
     /// Writes a float sample.
     fn number(
         &mut self,
-        request: &mut Request<'_, '_>,
+        request: &mut ResourceContext<'_, '_>,
         name: &str,
         value: f64,
-        times: Times,
-        exemplars: &[Exemplar],
+        times: PointTimes,
+        exemplars: &[EncodedExemplar],
     ) -> Result<(), OutputLimitError> {
         self.encode(name)?;
         let value = if times.is_stale {
@@ -123,7 +128,7 @@ impl Converter {
     }
 
     /// Returns the start time if a zero sample should be written there.
-    fn begins(&mut self, request: &mut Request<'_, '_>, times: Times) -> Option<i64> {
+    fn begins(&mut self, request: &mut ResourceContext<'_, '_>, times: PointTimes) -> Option<i64> {
         let start = times.start?;
         let begins = request.state.begins(&self.labels, start);
         begins.then_some(start)
@@ -132,11 +137,11 @@ impl Converter {
     /// Writes the converted native histogram or a staleness marker.
     fn histogram(
         &mut self,
-        request: &mut Request<'_, '_>,
+        request: &mut ResourceContext<'_, '_>,
         name: &str,
         is_good: bool,
         (point, exemplars): (DataPoint<'_>, u32),
-        times: Times,
+        times: PointTimes,
     ) -> Result<(), OutputLimitError> {
         if !is_good && !times.is_stale {
             self.dropped.histogram += 1;
@@ -166,10 +171,10 @@ impl Converter {
     /// Writes the classic series of an explicit-bucket histogram.
     fn classic(
         &mut self,
-        request: &mut Request<'_, '_>,
+        request: &mut ResourceContext<'_, '_>,
         name: &str,
         point: DataPoint<'_>,
-        times: Times,
+        times: PointTimes,
     ) -> Result<(), OutputLimitError> {
         let bytes = point.bytes();
         let count = field::fixed64(bytes, 4) as f64;
@@ -203,10 +208,10 @@ impl Converter {
 
     fn summary(
         &mut self,
-        request: &mut Request<'_, '_>,
+        request: &mut ResourceContext<'_, '_>,
         name: &str,
         point: DataPoint<'_>,
-        times: Times,
+        times: PointTimes,
     ) -> Result<(), OutputLimitError> {
         let bytes = point.bytes();
         let sum = f64::from_bits(field::fixed64(bytes, 5));

@@ -9,7 +9,7 @@ use crate::prometheus::{
     Accepted, LabelSet, MetricKind, STALE_NAN, SeriesWriter, Translator, Version, Written, accept,
     check_histogram, check_write, is_stale,
 };
-use crate::{Budget, Reason};
+use crate::{Budget, WireErrorKind};
 
 fn set(labels: &[v1::Label]) -> LabelSet {
     labels
@@ -529,7 +529,7 @@ fn element_limit_is_enforced() {
         ..Budget::default()
     };
     let error = accept(Version::V1, &bomb, &budget).unwrap_err();
-    assert_eq!(error.reason(), Reason::Elements(1000));
+    assert_eq!(error.reason(), WireErrorKind::Elements(1000));
     assert_eq!(error.field(), "timeseries");
 }
 

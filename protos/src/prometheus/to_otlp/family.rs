@@ -113,7 +113,7 @@ impl OtlpType {
 }
 
 /// A metric under construction.
-pub(super) struct Family<'a> {
+pub(super) struct FamilyBuilder<'a> {
     name: &'a str,
     form: OtlpType,
     known: Option<&'a Description>,
@@ -125,7 +125,7 @@ pub(super) struct Family<'a> {
     index: std::collections::HashMap<Vec<u8>, usize>,
 }
 
-impl<'a> Family<'a> {
+impl<'a> FamilyBuilder<'a> {
     pub(super) fn new(name: &'a str, form: OtlpType, known: Option<&'a Description>) -> Self {
         Self {
             name,

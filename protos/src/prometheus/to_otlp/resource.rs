@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 
-use super::family::{Family, OtlpType};
+use super::family::{FamilyBuilder, OtlpType};
 use super::write::{text_attribute, write_text};
 use super::{SCOPE, SCOPE_LABELS};
 use crate::prometheus::histogram::write_bytes;
@@ -51,25 +51,25 @@ impl Origin {
 }
 
 /// A target and its metrics.
-pub(super) struct Resource<'a> {
+pub(super) struct ResourceBuilder<'a> {
     job: &'a str,
     instance: &'a str,
     /// For duplicate names the last value wins.
     attributes: IndexMap<&'a str, &'a str>,
-    scopes: IndexMap<[&'a str; 3], Scope<'a>>,
+    scopes: IndexMap<[&'a str; 3], ScopeBuilder<'a>>,
     /// Encoded scope attributes.
     scope_attributes: HashMap<[&'a str; 3], Vec<u8>>,
 }
 
 /// The metrics of a scope.
-pub(super) struct Scope<'a> {
+pub(super) struct ScopeBuilder<'a> {
     /// Name, version and schema URL.
     key: [&'a str; 3],
-    families: Vec<Family<'a>>,
+    families: Vec<FamilyBuilder<'a>>,
     index: HashMap<(&'a str, bool), usize>,
 }
 
-impl<'a> Resource<'a> {
+impl<'a> ResourceBuilder<'a> {
     /// Creates the resource for a target. `job` and `instance` may be empty for pushed series.
     pub(super) fn new(job: &'a str, instance: &'a str, origin: &'a Origin) -> Self {
         let mut attributes = Vec::new();
@@ -131,12 +131,12 @@ impl<'a> Resource<'a> {
         self.scope_attributes.insert(key, encoded);
     }
 
-    pub(super) fn scope(&mut self, key: [&'a str; 3]) -> &mut Scope<'a> {
+    pub(super) fn scope(&mut self, key: [&'a str; 3]) -> &mut ScopeBuilder<'a> {
         // Most targets have one scope, which this finds without hashing.
         if self.scopes.first().is_some_and(|(first, _)| *first == key) {
             return &mut self.scopes[0];
         }
-        self.scopes.entry(key).or_insert_with(|| Scope {
+        self.scopes.entry(key).or_insert_with(|| ScopeBuilder {
             key,
             families: Vec::new(),
             index: HashMap::new(),
@@ -169,13 +169,13 @@ impl<'a> Resource<'a> {
     }
 }
 
-impl<'a> Scope<'a> {
+impl<'a> ScopeBuilder<'a> {
     pub(super) fn family(
         &mut self,
         name: &'a str,
         form: OtlpType,
         known: Option<&'a crate::prometheus::Family>,
-    ) -> &mut Family<'a> {
+    ) -> &mut FamilyBuilder<'a> {
         let is_native = matches!(form, OtlpType::Exponential | OtlpType::Custom);
         // The series of a family are usually adjacent.
         if let Some(last) = self.families.last()
@@ -185,7 +185,7 @@ impl<'a> Scope<'a> {
             return &mut self.families[place];
         }
         let place = *self.index.entry((name, is_native)).or_insert_with(|| {
-            self.families.push(Family::new(name, form, known));
+            self.families.push(FamilyBuilder::new(name, form, known));
             self.families.len() - 1
         });
         &mut self.families[place]

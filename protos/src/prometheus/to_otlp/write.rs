@@ -1,11 +1,11 @@
 //! Helpers for encoding OTLP fields.
 
-use super::resource::Resource;
+use super::resource::ResourceBuilder;
 use crate::prometheus::histogram::write_bytes;
 use crate::varint;
 
 /// Encodes a request. Also returns the number of points and of dropped samples.
-pub(super) fn request(resources: Vec<Resource<'_>>, version: &str) -> (Vec<u8>, u64, u64) {
+pub(super) fn request(resources: Vec<ResourceBuilder<'_>>, version: &str) -> (Vec<u8>, u64, u64) {
     let mut out = Vec::new();
     let (mut points, mut dropped) = (0, 0);
     for resource in resources {

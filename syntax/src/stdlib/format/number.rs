@@ -1,10 +1,10 @@
 //! Formats numbers like Go's `fmt` verbs.
 
-use super::printer::Flags;
+use super::printer::FormatFlags;
 use crate::literal::{quote, quote_ascii};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Base {
+pub(super) enum NumberBase {
     Binary,
     Octal,
     Decimal,
@@ -14,16 +14,16 @@ pub(super) enum Base {
 
 /// Formats an integer with its sign, prefix and leading zeros.
 pub(super) fn integer(
-    flags: &Flags,
+    flags: &FormatFlags,
     magnitude: u64,
     negative: bool,
-    base: Base,
+    base: NumberBase,
     verb: char,
 ) -> String {
     let sign = match flags {
         _ if negative => "-",
-        Flags { plus: true, .. } => "+",
-        Flags { space: true, .. } => " ",
+        FormatFlags { plus: true, .. } => "+",
+        FormatFlags { space: true, .. } => " ",
         _ => "",
     };
     let digits_min = match (flags.precision, flags.width) {
@@ -33,20 +33,20 @@ pub(super) fn integer(
         _ => 0,
     };
     let digits = match base {
-        Base::Binary => format!("{magnitude:b}"),
-        Base::Octal => format!("{magnitude:o}"),
-        Base::Decimal => magnitude.to_string(),
-        Base::Hex => format!("{magnitude:x}"),
-        Base::UpperHex => format!("{magnitude:X}"),
+        NumberBase::Binary => format!("{magnitude:b}"),
+        NumberBase::Octal => format!("{magnitude:o}"),
+        NumberBase::Decimal => magnitude.to_string(),
+        NumberBase::Hex => format!("{magnitude:x}"),
+        NumberBase::UpperHex => format!("{magnitude:X}"),
     };
     let zeros = "0".repeat(digits_min.saturating_sub(digits.len()));
     let prefix = match base {
         _ if verb == 'O' => "0o",
         _ if !flags.sharp => "",
-        Base::Binary => "0b",
-        Base::Octal if zeros.is_empty() && !digits.starts_with('0') => "0",
-        Base::Hex => "0x",
-        Base::UpperHex => "0X",
+        NumberBase::Binary => "0b",
+        NumberBase::Octal if zeros.is_empty() && !digits.starts_with('0') => "0",
+        NumberBase::Hex => "0x",
+        NumberBase::UpperHex => "0X",
         _ => "",
     };
     // With `%#O`, Go adds a leading zero digit after the prefix.
@@ -83,7 +83,7 @@ pub(super) fn quoted_character(code: u64, ascii: bool) -> String {
 }
 
 /// `U+0041`, and with `#` the character as well.
-pub(super) fn unicode(flags: &Flags, code: u64) -> String {
+pub(super) fn unicode(flags: &FormatFlags, code: u64) -> String {
     let digits = flags.precision.unwrap_or(4).max(4);
     let hex = format!("{code:X}");
     let text = format!("U+{}{hex}", "0".repeat(digits.saturating_sub(hex.len())));
@@ -99,12 +99,17 @@ pub(super) fn unicode(flags: &Flags, code: u64) -> String {
 
 /// Formats a float with `b`, `e`, `E`, `f`, `g`, `G`, `x` or `X`. Without a precision, it uses the
 /// fewest digits that round-trip.
-pub(super) fn float(flags: &Flags, value: f64, verb: char, precision: Option<usize>) -> String {
+pub(super) fn float(
+    flags: &FormatFlags,
+    value: f64,
+    verb: char,
+    precision: Option<usize>,
+) -> String {
     let negative = value.is_sign_negative() && !value.is_nan();
     let sign = match flags {
         _ if negative => "-",
-        Flags { plus: true, .. } => "+",
-        Flags { space: true, .. } => " ",
+        FormatFlags { plus: true, .. } => "+",
+        FormatFlags { space: true, .. } => " ",
         _ => "",
     };
     if !value.is_finite() {

@@ -1,12 +1,12 @@
 //! Formats one argument with one verb.
 
 use super::Argument;
-use super::number::{Base, character, float, integer, quoted_character, unicode};
+use super::number::{NumberBase, character, float, integer, quoted_character, unicode};
 use crate::literal::{quote, quote_ascii};
 
 /// The flags, width and precision of a directive.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Flags {
+pub(super) struct FormatFlags {
     pub(super) sharp: bool,
     pub(super) zero: bool,
     pub(super) plus: bool,
@@ -18,16 +18,16 @@ pub(super) struct Flags {
     pub(super) precision: Option<usize>,
 }
 
-pub(super) struct Printer {
+pub(super) struct FormatPrinter {
     pub(super) out: Vec<u8>,
-    pub(super) flags: Flags,
+    pub(super) flags: FormatFlags,
     /// Maximum output size in bytes.
     room: usize,
 }
 
 // === impl Flags ===
 
-impl Flags {
+impl FormatFlags {
     /// For `%v`, `#` selects Go syntax, and `+` is ignored because there are no structs.
     pub(super) fn for_verb(&mut self, verb: char) {
         if matches!(verb, 'v' | 'w') {
@@ -39,11 +39,11 @@ impl Flags {
 
 // === impl Printer ===
 
-impl Printer {
+impl FormatPrinter {
     pub(super) fn new(room: usize) -> Self {
         Self {
             out: Vec::new(),
-            flags: Flags::default(),
+            flags: FormatFlags::default(),
             room,
         }
     }
@@ -100,7 +100,7 @@ impl Printer {
             }
             Argument::Uint(value) if verb == 'v' && self.flags.sharp_v => {
                 self.flags.sharp = true;
-                self.padded_number(integer(&self.flags, *value, false, Base::Hex, verb));
+                self.padded_number(integer(&self.flags, *value, false, NumberBase::Hex, verb));
                 self.flags.sharp = false;
             }
             Argument::Uint(value) => self.integer(argument, *value, false, verb),
@@ -126,11 +126,11 @@ impl Printer {
         // A negative number is an invalid code point.
         let code = if negative { u64::MAX } else { magnitude };
         let base = match verb {
-            'v' | 'd' => Base::Decimal,
-            'b' => Base::Binary,
-            'o' | 'O' => Base::Octal,
-            'x' => Base::Hex,
-            'X' => Base::UpperHex,
+            'v' | 'd' => NumberBase::Decimal,
+            'b' => NumberBase::Binary,
+            'o' | 'O' => NumberBase::Octal,
+            'x' => NumberBase::Hex,
+            'X' => NumberBase::UpperHex,
             'c' => return self.padded(character(code).encode_utf8(&mut [0; 4])),
             'q' => {
                 let text = quoted_character(code, self.flags.plus);
@@ -196,8 +196,10 @@ impl Printer {
         let backquotable =
             |ch: char| ch == '\t' || !(ch < ' ' || matches!(ch, '`' | '\u{7f}' | '\u{feff}'));
         let quoted = match self.flags {
-            Flags { sharp: true, .. } if text.chars().all(backquotable) => format!("`{text}`"),
-            Flags { plus: true, .. } => quote_ascii(text),
+            FormatFlags { sharp: true, .. } if text.chars().all(backquotable) => {
+                format!("`{text}`")
+            }
+            FormatFlags { plus: true, .. } => quote_ascii(text),
             _ => quote(text),
         };
         self.padded(&quoted);

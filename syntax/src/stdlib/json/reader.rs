@@ -26,7 +26,7 @@ pub(in super::super) enum Numbers {
     Exact,
 }
 
-struct Reader<'a> {
+struct JsonReader<'a> {
     text: &'a str,
     at: usize,
     numbers: Numbers,
@@ -35,7 +35,7 @@ struct Reader<'a> {
 
 /// Parses a single JSON value. For `json_path`, empty input is null.
 pub(in super::super) fn parse(text: &str, numbers: Numbers) -> Result<Value, String> {
-    let mut reader = Reader {
+    let mut reader = JsonReader {
         text,
         at: 0,
         numbers,
@@ -56,7 +56,7 @@ pub(in super::super) fn parse(text: &str, numbers: Numbers) -> Result<Value, Str
     }
 }
 
-impl Reader<'_> {
+impl JsonReader<'_> {
     fn value(&mut self) -> Result<Value, String> {
         match self.peek() {
             Some(b'{') => self.object(),

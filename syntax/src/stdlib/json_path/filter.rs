@@ -5,7 +5,7 @@
 
 use regex::{Regex, RegexBuilder};
 
-use super::{Search, Step};
+use super::{PathEvaluator, PathStep};
 use crate::{
     pattern::translate,
     value::{Number, Value},
@@ -21,20 +21,20 @@ const REGEX_STEPS: usize = 1_000;
 const COMBINATIONS_MAX: usize = 10_000;
 
 #[derive(Debug)]
-pub(super) struct Filter {
-    condition: Expression,
+pub(super) struct PathFilter {
+    condition: FilterExpression,
 }
 
 #[derive(Debug)]
-pub(super) enum Expression {
+pub(super) enum FilterExpression {
     Value(Value),
     Nothing,
     List(Vec<Value>),
     Regex(Regex),
-    Path(Vec<Step>),
+    Path(Vec<PathStep>),
     Group(Box<Self>),
     Not(Box<Self>),
-    Binary(Box<Self>, Operator, Box<Self>),
+    Binary(Box<Self>, FilterOperator, Box<Self>),
     Length(Box<Self>),
     Count(Box<Self>),
     /// A regular expression test: a full match for `match`, a partial match for `search`.
@@ -46,7 +46,7 @@ pub(super) enum Expression {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Operator {
+pub(super) enum FilterOperator {
     Equal,
     NotEqual,
     Less,
@@ -75,14 +75,14 @@ enum FilterValue<'a> {
 }
 
 /// Selects one combination of the paths' matches.
-struct Combination {
+struct MatchCombination {
     left: usize,
     total: usize,
 }
 
 // === impl Operator ===
 
-impl Operator {
+impl FilterOperator {
     /// Longer operators precede their prefixes.
     pub(super) const ALL: [(&'static str, Self); 18] = [
         ("==", Self::Equal),
@@ -118,7 +118,7 @@ impl Operator {
 
 // === impl Expression ===
 
-impl Expression {
+impl FilterExpression {
     pub(super) fn regex(pattern: &str) -> Result<Self, String> {
         regex(pattern).map(Self::Regex).ok_or_else(|| {
             format!("is not a valid JSONPath: invalid regular expression {pattern:?}")
@@ -150,20 +150,20 @@ fn regex(pattern: &str) -> Option<Regex> {
 
 // === impl Filter ===
 
-impl Filter {
-    pub(super) fn new(condition: Expression) -> Self {
+impl PathFilter {
+    pub(super) fn new(condition: FilterExpression) -> Self {
         Self { condition }
     }
 
     /// Whether an element passes the filter.
     pub(super) fn matches<'a>(
         &self,
-        search: &Search<'a, '_>,
+        search: &PathEvaluator<'a, '_>,
         at: &'a Value,
     ) -> Result<bool, String> {
         let mut combination = 0;
         loop {
-            let mut choice = Combination {
+            let mut choice = MatchCombination {
                 left: combination,
                 total: 1,
             };
@@ -181,7 +181,7 @@ impl Filter {
 
 // === impl Choice ===
 
-impl Combination {
+impl MatchCombination {
     fn among(&mut self, count: usize) -> usize {
         let index = self.left % count;
         self.left /= count;
@@ -211,19 +211,19 @@ impl FilterValue<'_> {
 }
 
 fn eval<'a>(
-    expression: &Expression,
-    search: &Search<'a, '_>,
+    expression: &FilterExpression,
+    search: &PathEvaluator<'a, '_>,
     at: &'a Value,
-    choice: &mut Combination,
+    choice: &mut MatchCombination,
 ) -> Result<FilterValue<'a>, String> {
     search.budget.take_steps(1)?;
-    let mut part = |inner: &Expression| eval(inner, search, at, choice);
+    let mut part = |inner: &FilterExpression| eval(inner, search, at, choice);
     let boolean = |value: bool| FilterValue::Value(value.into());
     Ok(match expression {
-        Expression::Value(value) => FilterValue::Value(value.clone()),
-        Expression::List(list) => FilterValue::Value(Value::array(list.iter().cloned())),
-        Expression::Nothing | Expression::Regex(_) => FilterValue::Nothing,
-        Expression::Path(steps) => {
+        FilterExpression::Value(value) => FilterValue::Value(value.clone()),
+        FilterExpression::List(list) => FilterValue::Value(Value::array(list.iter().cloned())),
+        FilterExpression::Nothing | FilterExpression::Regex(_) => FilterValue::Nothing,
+        FilterExpression::Path(steps) => {
             let found = search.get(at, steps)?;
             let chosen = if found.len() > 1 {
                 choice.among(found.len())
@@ -235,15 +235,15 @@ fn eval<'a>(
                 .map_or(FilterValue::Nothing, |value| FilterValue::Found(value))
         }
         // A parenthesised path evaluates to its value, not to its existence.
-        Expression::Group(inner) => match part(inner)? {
+        FilterExpression::Group(inner) => match part(inner)? {
             FilterValue::Found(value) => FilterValue::Value(value.clone()),
             other => other,
         },
-        Expression::Not(inner) => boolean(!part(inner)?.is_true()),
-        Expression::Binary(left, Operator::Regex, right) => {
+        FilterExpression::Not(inner) => boolean(!part(inner)?.is_true()),
+        FilterExpression::Binary(left, FilterOperator::Regex, right) => {
             let text = part(left)?;
             let pattern = match &**right {
-                Expression::Regex(regex) => Some(regex.clone()),
+                FilterExpression::Regex(regex) => Some(regex.clone()),
                 pattern => compiled(part(pattern)?.value(), search, |pattern| pattern.to_owned())?,
             };
             let text = text.value().and_then(text_of);
@@ -253,21 +253,23 @@ fn eval<'a>(
                     .is_some_and(|(regex, text)| regex.is_match(text)),
             )
         }
-        Expression::Binary(left, operator, right) => {
+        FilterExpression::Binary(left, operator, right) => {
             let (left, right) = (part(left)?, part(right)?);
             binary(&left, *operator, &right)
         }
-        Expression::Length(inner) => match part(inner)?.value() {
+        FilterExpression::Length(inner) => match part(inner)?.value() {
             Some(Value::String(text)) => FilterValue::Value(count(text.len())),
             Some(Value::Array(list)) => FilterValue::Value(count(list.len())),
             Some(Value::Object(fields)) => FilterValue::Value(count(fields.len())),
             _ => FilterValue::Nothing,
         },
-        Expression::Count(inner) => match &**inner {
-            Expression::Path(steps) => FilterValue::Value(count(search.get(at, steps)?.len())),
+        FilterExpression::Count(inner) => match &**inner {
+            FilterExpression::Path(steps) => {
+                FilterValue::Value(count(search.get(at, steps)?.len()))
+            }
             _ => FilterValue::Nothing,
         },
-        Expression::Match {
+        FilterExpression::Match {
             text,
             pattern,
             whole,
@@ -305,7 +307,7 @@ fn count(count: usize) -> Value {
 /// Compiles a string value as a regular expression. Returns `None` if it is invalid.
 fn compiled(
     pattern: Option<&Value>,
-    search: &Search<'_, '_>,
+    search: &PathEvaluator<'_, '_>,
     full: impl Fn(&str) -> String,
 ) -> Result<Option<Regex>, String> {
     let pattern = pattern.and_then(text_of);
@@ -321,30 +323,30 @@ fn anchored(pattern: &str) -> String {
 
 fn binary<'a>(
     left: &FilterValue<'a>,
-    operator: Operator,
+    operator: FilterOperator,
     right: &FilterValue<'a>,
 ) -> FilterValue<'a> {
     let boolean = |value: bool| FilterValue::Value(value.into());
     match operator {
-        Operator::Or => boolean(left.is_true() || right.is_true()),
-        Operator::And => boolean(left.is_true() && right.is_true()),
-        Operator::Equal => boolean(equal(left, right)),
-        Operator::NotEqual => boolean(!equal(left, right)),
-        Operator::Has => match right.value() {
+        FilterOperator::Or => boolean(left.is_true() || right.is_true()),
+        FilterOperator::And => boolean(left.is_true() && right.is_true()),
+        FilterOperator::Equal => boolean(equal(left, right)),
+        FilterOperator::NotEqual => boolean(!equal(left, right)),
+        FilterOperator::Has => match right.value() {
             Some(Value::Bool(wanted)) => boolean(*wanted == left.value().is_some()),
             _ => boolean(false),
         },
-        Operator::Empty => match (left.value().and_then(is_empty), right.value()) {
+        FilterOperator::Empty => match (left.value().and_then(is_empty), right.value()) {
             (Some(empty), Some(Value::Bool(wanted))) => boolean(*wanted == empty),
             _ => boolean(false),
         },
-        Operator::In => match (left.value(), right.value()) {
+        FilterOperator::In => match (left.value(), right.value()) {
             (Some(value), Some(Value::Array(list))) => {
                 boolean(list.iter().any(|element| element.equals(value)))
             }
             _ => boolean(false),
         },
-        Operator::Add | Operator::Sub | Operator::Mul | Operator::Div => {
+        FilterOperator::Add | FilterOperator::Sub | FilterOperator::Mul | FilterOperator::Div => {
             arithmetic(left.value(), operator, right.value())
                 .map_or(FilterValue::Nothing, FilterValue::Value)
         }
@@ -369,7 +371,7 @@ fn equal(left: &FilterValue<'_>, right: &FilterValue<'_>) -> bool {
     }
 }
 
-fn ordered(left: Option<&Value>, operator: Operator, right: Option<&Value>) -> bool {
+fn ordered(left: Option<&Value>, operator: FilterOperator, right: Option<&Value>) -> bool {
     let order = match (left, right) {
         (Some(Value::Number(Number::Int(a))), Some(Value::Number(Number::Int(b)))) => {
             a.partial_cmp(b)
@@ -379,16 +381,20 @@ fn ordered(left: Option<&Value>, operator: Operator, right: Option<&Value>) -> b
         _ => None,
     };
     order.is_some_and(|order| match operator {
-        Operator::Less => order.is_lt(),
-        Operator::LessEqual => order.is_le(),
-        Operator::Greater => order.is_gt(),
+        FilterOperator::Less => order.is_lt(),
+        FilterOperator::LessEqual => order.is_le(),
+        FilterOperator::Greater => order.is_gt(),
         _ => order.is_ge(),
     })
 }
 
-fn arithmetic(left: Option<&Value>, operator: Operator, right: Option<&Value>) -> Option<Value> {
+fn arithmetic(
+    left: Option<&Value>,
+    operator: FilterOperator,
+    right: Option<&Value>,
+) -> Option<Value> {
     let (a, b) = match (left?, right?) {
-        (Value::String(a), Value::String(b)) if operator == Operator::Add => {
+        (Value::String(a), Value::String(b)) if operator == FilterOperator::Add => {
             return Some(format!("{a}{b}").into());
         }
         (Value::Number(a), Value::Number(b)) => (a, b),
@@ -396,18 +402,18 @@ fn arithmetic(left: Option<&Value>, operator: Operator, right: Option<&Value>) -
     };
     if let (Number::Int(a), Number::Int(b)) = (*a, *b) {
         return Some(match operator {
-            Operator::Add => a.wrapping_add(b).into(),
-            Operator::Sub => a.wrapping_sub(b).into(),
-            Operator::Mul => a.wrapping_mul(b).into(),
+            FilterOperator::Add => a.wrapping_add(b).into(),
+            FilterOperator::Sub => a.wrapping_sub(b).into(),
+            FilterOperator::Mul => a.wrapping_mul(b).into(),
             _ if b == 0 => return None,
             _ => a.wrapping_div(b).into(),
         });
     }
     let (a, b) = (a.to_f64(), b.to_f64());
     Some(match operator {
-        Operator::Add => (a + b).into(),
-        Operator::Sub => (a - b).into(),
-        Operator::Mul => (a * b).into(),
+        FilterOperator::Add => (a + b).into(),
+        FilterOperator::Sub => (a - b).into(),
+        FilterOperator::Mul => (a * b).into(),
         _ if b == 0.0 => return None,
         _ => (a / b).into(),
     })

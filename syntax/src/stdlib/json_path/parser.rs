@@ -1,7 +1,7 @@
 //! Parses JSONPath expressions.
 
-use super::Step;
-use super::filter::{Expression, Filter, Operator};
+use super::PathStep;
+use super::filter::{FilterExpression, FilterOperator, PathFilter};
 use crate::value::Value;
 
 /// Maximum nesting depth of parentheses in a filter.
@@ -13,8 +13,8 @@ const STEPS_MAX: usize = 100;
 /// Maximum number of operators in a path's filters. Each adds a level to the tree.
 const OPERATORS_MAX: usize = 200;
 
-pub(super) fn parse(path: &str) -> Result<Vec<Step>, String> {
-    let mut parser = Parser {
+pub(super) fn parse(path: &str) -> Result<Vec<PathStep>, String> {
+    let mut parser = JsonPathParser {
         path,
         at: 0,
         nesting: 0,
@@ -28,23 +28,23 @@ pub(super) fn parse(path: &str) -> Result<Vec<Step>, String> {
     }
 }
 
-struct Parser<'a> {
+struct JsonPathParser<'a> {
     path: &'a str,
     at: usize,
     nesting: usize,
     operators: usize,
 }
 
-impl Parser<'_> {
-    fn steps(&mut self) -> Result<Vec<Step>, String> {
+impl JsonPathParser<'_> {
+    fn steps(&mut self) -> Result<Vec<PathStep>, String> {
         let mut steps = Vec::new();
         loop {
             let first = steps.is_empty();
-            let descended = matches!(steps.last(), Some(Step::Descent));
+            let descended = matches!(steps.last(), Some(PathStep::Descent));
             let step = match self.peek() {
-                Some('$') if first => self.sign(Step::Root),
-                Some('@') if first => self.sign(Step::Here),
-                Some('*') => self.sign(Step::Wildcard),
+                Some('$') if first => self.sign(PathStep::Root),
+                Some('@') if first => self.sign(PathStep::Here),
+                Some('*') => self.sign(PathStep::Wildcard),
                 Some('.') => {
                     self.at += 1;
                     self.after_dot()?
@@ -65,39 +65,39 @@ impl Parser<'_> {
         }
     }
 
-    fn sign(&mut self, step: Step) -> Step {
+    fn sign(&mut self, step: PathStep) -> PathStep {
         self.at += 1;
         step
     }
 
-    fn after_dot(&mut self) -> Result<Step, String> {
+    fn after_dot(&mut self) -> Result<PathStep, String> {
         match self.peek() {
-            Some('*') => Ok(self.sign(Step::Wildcard)),
-            Some('.') => Ok(self.sign(Step::Descent)),
+            Some('*') => Ok(self.sign(PathStep::Wildcard)),
+            Some('.') => Ok(self.sign(PathStep::Descent)),
             _ => self.name(),
         }
     }
 
-    fn name(&mut self) -> Result<Step, String> {
+    fn name(&mut self) -> Result<PathStep, String> {
         let rest = &self.path[self.at..];
         let end = rest.find(|ch| !is_name(ch)).unwrap_or(rest.len());
         if end == 0 {
             return Err(self.syntax_error());
         }
         self.at += end;
-        Ok(Step::Child(rest[..end].to_owned()))
+        Ok(PathStep::Child(rest[..end].to_owned()))
     }
 
-    fn bracket(&mut self) -> Result<Step, String> {
+    fn bracket(&mut self) -> Result<PathStep, String> {
         self.skip_whitespace();
         let step = match self.peek() {
-            Some('*') => self.sign(Step::Wildcard),
+            Some('*') => self.sign(PathStep::Wildcard),
             Some('?') => {
                 self.at += 1;
-                Step::Filter(Box::new(self.filter()?))
+                PathStep::Filter(Box::new(self.filter()?))
             }
             Some(':') => self.slice(0)?,
-            Some('\'' | '"') => self.union(Step::Child)?,
+            Some('\'' | '"') => self.union(PathStep::Child)?,
             Some('-' | '0'..='9') => {
                 let start = self.at;
                 let index = self.integer()?;
@@ -106,7 +106,7 @@ impl Parser<'_> {
                     self.slice(index)?
                 } else {
                     self.at = start;
-                    self.union(Step::Child)?
+                    self.union(PathStep::Child)?
                 }
             }
             _ => return Err(self.syntax_error()),
@@ -116,13 +116,13 @@ impl Parser<'_> {
     }
 
     /// Parses comma-separated names and indexes.
-    fn union(&mut self, child: fn(String) -> Step) -> Result<Step, String> {
+    fn union(&mut self, child: fn(String) -> PathStep) -> Result<PathStep, String> {
         let mut steps = Vec::new();
         loop {
             self.skip_whitespace();
             steps.push(match self.peek() {
                 Some('\'' | '"') => child(self.quoted()?),
-                _ => Step::Nth(self.integer()?),
+                _ => PathStep::Nth(self.integer()?),
             });
             self.skip_whitespace();
             if !self.eat(",") {
@@ -131,12 +131,12 @@ impl Parser<'_> {
         }
         Ok(match steps.len() {
             1 => steps.remove(0),
-            _ => Step::Union(steps),
+            _ => PathStep::Union(steps),
         })
     }
 
     /// Parses the rest of a slice, from its first colon.
-    fn slice(&mut self, start: i64) -> Result<Step, String> {
+    fn slice(&mut self, start: i64) -> Result<PathStep, String> {
         let mut parts = [None, None];
         for part in &mut parts {
             self.skip_whitespace();
@@ -149,7 +149,7 @@ impl Parser<'_> {
             }
         }
         let [end, step] = parts;
-        Ok(Step::Slice {
+        Ok(PathStep::Slice {
             start,
             end,
             step: step.unwrap_or(1),
@@ -208,19 +208,19 @@ impl Parser<'_> {
         })
     }
 
-    fn filter(&mut self) -> Result<Filter, String> {
+    fn filter(&mut self) -> Result<PathFilter, String> {
         let expression = self.binary(0)?;
         self.skip_whitespace();
         // Parentheses around the whole condition are ignored.
         let mut inner = expression;
-        while let Expression::Group(group) = inner {
+        while let FilterExpression::Group(group) = inner {
             inner = *group;
         }
-        Ok(Filter::new(inner))
+        Ok(PathFilter::new(inner))
     }
 
     /// Parses left-associative operators with a precedence of at least `weakest`.
-    fn binary(&mut self, weakest: u8) -> Result<Expression, String> {
+    fn binary(&mut self, weakest: u8) -> Result<FilterExpression, String> {
         let mut left = self.operand()?;
         while let Some(operator) = self.operator(weakest) {
             self.operators += 1;
@@ -230,15 +230,15 @@ impl Parser<'_> {
                 ));
             }
             let right = self.binary(operator.strength() + 1)?;
-            left = Expression::Binary(Box::new(left), operator, Box::new(right));
+            left = FilterExpression::Binary(Box::new(left), operator, Box::new(right));
         }
         Ok(left)
     }
 
-    fn operator(&mut self, weakest: u8) -> Option<Operator> {
+    fn operator(&mut self, weakest: u8) -> Option<FilterOperator> {
         self.skip_whitespace();
         let rest = &self.path[self.at..];
-        let known = Operator::ALL
+        let known = FilterOperator::ALL
             .iter()
             .find(|(text, _)| rest.starts_with(text));
         let (text, operator) = known.filter(|(_, operator)| operator.strength() >= weakest)?;
@@ -246,7 +246,7 @@ impl Parser<'_> {
         Some(*operator)
     }
 
-    fn operand(&mut self) -> Result<Expression, String> {
+    fn operand(&mut self) -> Result<FilterExpression, String> {
         self.nesting += 1;
         if self.nesting > NESTING_MAX {
             return Err(self.syntax_error());
@@ -257,23 +257,23 @@ impl Parser<'_> {
             Some('!') => {
                 self.at += 1;
                 // `!` negates the whole remaining expression, not only the next operand.
-                Expression::Not(Box::new(self.binary(0)?))
+                FilterExpression::Not(Box::new(self.binary(0)?))
             }
             Some('-' | '0'..='9') => self.number()?,
-            Some('\'' | '"') => Expression::Value(self.quoted()?.into()),
-            Some('@' | '$') => Expression::Path(self.steps()?),
+            Some('\'' | '"') => FilterExpression::Value(self.quoted()?.into()),
+            Some('@' | '$') => FilterExpression::Path(self.steps()?),
             Some('(') => {
                 self.at += 1;
                 let inner = self.binary(0)?;
                 self.expect(')')?;
-                Expression::Group(Box::new(inner))
+                FilterExpression::Group(Box::new(inner))
             }
             Some('[') => self.list()?,
             Some('/') => self.regex()?,
-            _ if self.eat("Nothing") => Expression::Nothing,
-            _ if self.eat("true") => Expression::Value(Value::Bool(true)),
-            _ if self.eat("false") => Expression::Value(Value::Bool(false)),
-            _ if self.eat("null") => Expression::Value(Value::Null),
+            _ if self.eat("Nothing") => FilterExpression::Nothing,
+            _ if self.eat("true") => FilterExpression::Value(Value::Bool(true)),
+            _ if self.eat("false") => FilterExpression::Value(Value::Bool(false)),
+            _ if self.eat("null") => FilterExpression::Value(Value::Null),
             _ => {
                 let end = rest
                     .find(|ch: char| !ch.is_ascii_lowercase())
@@ -285,7 +285,7 @@ impl Parser<'_> {
         Ok(operand)
     }
 
-    fn number(&mut self) -> Result<Expression, String> {
+    fn number(&mut self) -> Result<FilterExpression, String> {
         let rest = &self.path[self.at..];
         let part = |ch: char| ch.is_ascii_digit() || ch == '.';
         let mut end = rest.len() - rest.trim_start_matches('-').len();
@@ -303,19 +303,19 @@ impl Parser<'_> {
             Err(_) => text.parse::<f64>().map_err(|_| self.syntax_error())?.into(),
         };
         self.at += end;
-        Ok(Expression::Value(number))
+        Ok(FilterExpression::Value(number))
     }
 
-    fn list(&mut self) -> Result<Expression, String> {
+    fn list(&mut self) -> Result<FilterExpression, String> {
         self.at += 1;
         let mut list = Vec::new();
         loop {
             self.skip_whitespace();
             if self.eat("]") {
-                return Ok(Expression::List(list));
+                return Ok(FilterExpression::List(list));
             }
             match self.operand()? {
-                Expression::Value(value) => list.push(value),
+                FilterExpression::Value(value) => list.push(value),
                 _ => return Err(self.syntax_error()),
             }
             self.skip_whitespace();
@@ -325,7 +325,7 @@ impl Parser<'_> {
         }
     }
 
-    fn regex(&mut self) -> Result<Expression, String> {
+    fn regex(&mut self) -> Result<FilterExpression, String> {
         self.at += 1;
         let rest = &self.path[self.at..];
         let mut escaped = false;
@@ -336,10 +336,10 @@ impl Parser<'_> {
         });
         let end = end.ok_or_else(|| self.syntax_error())?;
         self.at += end + 1;
-        Expression::regex(&rest[..end])
+        FilterExpression::regex(&rest[..end])
     }
 
-    fn call(&mut self, name: &str) -> Result<Expression, String> {
+    fn call(&mut self, name: &str) -> Result<FilterExpression, String> {
         let start = self.at;
         self.at += name.len();
         if !self.eat("(") {
@@ -354,7 +354,7 @@ impl Parser<'_> {
             None
         };
         self.expect(')')?;
-        let call = Expression::call(name, left, right);
+        let call = FilterExpression::call(name, left, right);
         call.ok_or_else(|| {
             self.at = start;
             self.syntax_error()

@@ -10,32 +10,32 @@ use super::DATA_NESTING_MAX;
 /// The parser's error for more than 255 nested brackets.
 const TOO_MANY_BRACKETS: &str = "recursion limit exceeded";
 
-/// An index into [`Document::nodes`].
+/// An index into [`YamlDocument::nodes`].
 pub(super) type NodeId = usize;
 
 /// The first document in the input.
-pub(super) struct Document {
-    nodes: Vec<Node>,
+pub(super) struct YamlDocument {
+    nodes: Vec<YamlNode>,
     pub(super) root: NodeId,
 }
 
-pub(super) struct Node {
-    pub(super) content: Content,
+pub(super) struct YamlNode {
+    pub(super) content: NodeContent,
     /// Whether the node has an anchor.
     pub(super) anchored: bool,
     /// The one-based line number.
     pub(super) line: usize,
 }
 
-pub(super) enum Content {
-    Scalar(Scalar),
+pub(super) enum NodeContent {
+    Scalar(YamlScalar),
     Sequence(Vec<NodeId>),
     Mapping(Vec<(NodeId, NodeId)>),
     Alias(NodeId),
 }
 
 /// A scalar's text and the information that determines its type.
-pub(super) struct Scalar {
+pub(super) struct YamlScalar {
     pub(super) text: String,
     /// The explicit tag in short form, such as `!!int`.
     pub(super) tag: Option<String>,
@@ -43,9 +43,9 @@ pub(super) struct Scalar {
     pub(super) plain: bool,
 }
 
-struct Composer<'a> {
+struct YamlComposer<'a> {
     parser: Parser<'a, StrInput<'a>>,
-    nodes: Vec<Node>,
+    nodes: Vec<YamlNode>,
     /// Anchored nodes by the parser's anchor ID.
     anchors: HashMap<usize, NodeId>,
     /// The last node, if it is a block scalar.
@@ -53,10 +53,10 @@ struct Composer<'a> {
 }
 
 /// Reads the first document. Returns `None` for empty input.
-pub(super) fn document(text: &str) -> Result<Option<Document>, String> {
+pub(super) fn document(text: &str) -> Result<Option<YamlDocument>, String> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let text = text.trim_end_matches(' ');
-    let mut composer = Composer {
+    let mut composer = YamlComposer {
         parser: Parser::new_from_str(text),
         nodes: Vec::new(),
         anchors: HashMap::new(),
@@ -72,7 +72,7 @@ pub(super) fn document(text: &str) -> Result<Option<Document>, String> {
     // Report a syntax error that directly follows the document.
     composer.next()?;
     composer.end_block(text);
-    Ok(Some(Document {
+    Ok(Some(YamlDocument {
         nodes: composer.nodes,
         root,
     }))
@@ -80,7 +80,7 @@ pub(super) fn document(text: &str) -> Result<Option<Document>, String> {
 
 // === impl Composer ===
 
-impl<'a> Composer<'a> {
+impl<'a> YamlComposer<'a> {
     fn next(&mut self) -> Result<(Event<'a>, Span), String> {
         match self.parser.next_event() {
             Some(Ok(event)) => Ok(event),
@@ -102,7 +102,7 @@ impl<'a> Composer<'a> {
         let last_line = text.rsplit('\n').next().unwrap_or_default().trim_start();
         let last = matches!(self.parser.next_event(), Some(Ok((Event::StreamEnd, _))));
         let block = self.last_block.filter(|_| last && !last_line.is_empty());
-        if let Some(Content::Scalar(scalar)) = block.map(|id| &mut self.nodes[id].content) {
+        if let Some(NodeContent::Scalar(scalar)) = block.map(|id| &mut self.nodes[id].content) {
             let ended = scalar.text.strip_suffix('\n');
             // The last line may be a comment after the block scalar.
             if ended.is_some_and(|content| content.ends_with(last_line)) {
@@ -117,24 +117,24 @@ impl<'a> Composer<'a> {
             Event::Alias(anchor) => {
                 let target = self.anchors.get(&anchor).copied();
                 let target = target.ok_or_else(|| no_anchor(line))?;
-                (self.place(0, line), Content::Alias(target))
+                (self.place(0, line), NodeContent::Alias(target))
             }
             Event::Scalar(text, style, anchor, tag) => {
                 let plain = style == ScalarStyle::Plain;
                 let tag = tag.as_deref().map(full);
-                let scalar = Scalar::new(text.into_owned(), tag, plain);
+                let scalar = YamlScalar::new(text.into_owned(), tag, plain);
                 let id = self.place(anchor, line);
                 let block = matches!(style, ScalarStyle::Literal | ScalarStyle::Folded);
                 self.last_block = block.then_some(id);
-                (id, Content::Scalar(scalar))
+                (id, NodeContent::Scalar(scalar))
             }
             Event::SequenceStart(anchor, _) => {
                 let id = self.place(anchor, line);
-                (id, Content::Sequence(self.sequence(depth + 1, line)?))
+                (id, NodeContent::Sequence(self.sequence(depth + 1, line)?))
             }
             Event::MappingStart(anchor, _) => {
                 let id = self.place(anchor, line);
-                (id, Content::Mapping(self.mapping(depth + 1, line)?))
+                (id, NodeContent::Mapping(self.mapping(depth + 1, line)?))
             }
             _ => return Err(format!("is not YAML: line {line}: expected a value")),
         };
@@ -146,8 +146,8 @@ impl<'a> Composer<'a> {
     fn place(&mut self, anchor: usize, line: usize) -> NodeId {
         let id = self.nodes.len();
         self.last_block = None;
-        self.nodes.push(Node {
-            content: Content::Sequence(Vec::new()),
+        self.nodes.push(YamlNode {
+            content: NodeContent::Sequence(Vec::new()),
             anchored: anchor > 0,
             line,
         });
@@ -205,31 +205,31 @@ fn within(depth: usize, line: usize) -> Result<(), String> {
 
 // === impl Document ===
 
-impl Document {
-    pub(super) fn node(&self, id: NodeId) -> &Node {
+impl YamlDocument {
+    pub(super) fn node(&self, id: NodeId) -> &YamlNode {
         &self.nodes[id]
     }
 
     /// Resolves an alias to its target, which is never an alias itself.
     pub(super) fn target_id(&self, id: NodeId) -> NodeId {
         match self.nodes[id].content {
-            Content::Alias(target) => target,
+            NodeContent::Alias(target) => target,
             _ => id,
         }
     }
 
-    pub(super) fn target(&self, id: NodeId) -> &Node {
+    pub(super) fn target(&self, id: NodeId) -> &YamlNode {
         &self.nodes[self.target_id(id)]
     }
 }
 
 // === impl Node ===
 
-impl Node {
+impl YamlNode {
     /// Whether it is the key `<<`.
     pub(super) fn is_merge(&self) -> bool {
         match &self.content {
-            Content::Scalar(scalar) => {
+            NodeContent::Scalar(scalar) => {
                 let tagged = scalar.tag.as_deref() == Some("!!merge");
                 scalar.text == "<<" && (tagged || scalar.tag.is_none() && scalar.plain)
             }
@@ -240,10 +240,10 @@ impl Node {
     /// Returns the kind and text, which determine whether two keys are duplicates.
     pub(super) fn identity(&self) -> (u8, Cow<'_, str>) {
         match &self.content {
-            Content::Scalar(scalar) => (0, Cow::Borrowed(&scalar.text)),
-            Content::Sequence(_) => (1, Cow::Borrowed("[...]")),
-            Content::Mapping(_) => (2, Cow::Borrowed("{...}")),
-            Content::Alias(target) => (3, Cow::Owned(target.to_string())),
+            NodeContent::Scalar(scalar) => (0, Cow::Borrowed(&scalar.text)),
+            NodeContent::Sequence(_) => (1, Cow::Borrowed("[...]")),
+            NodeContent::Mapping(_) => (2, Cow::Borrowed("{...}")),
+            NodeContent::Alias(target) => (3, Cow::Owned(target.to_string())),
         }
     }
 
@@ -255,7 +255,7 @@ impl Node {
 
 // === impl Scalar ===
 
-impl Scalar {
+impl YamlScalar {
     pub(super) fn new(text: String, tag: Option<String>, plain: bool) -> Self {
         // The non-specific tag `!` is ignored.
         let tag = tag.filter(|tag| !tag.is_empty() && tag != "!");

@@ -3,13 +3,13 @@
 
 use base64::Engine;
 
-use super::compose::Scalar;
+use super::compose::YamlScalar;
 use super::timestamp;
 use crate::stdlib::encoding::BASE64;
 use crate::value::{Number, Value};
 
 /// The value of a scalar.
-pub(super) fn resolve(scalar: &Scalar) -> Result<Value, String> {
+pub(super) fn resolve(scalar: &YamlScalar) -> Result<Value, String> {
     let text = scalar.text.as_str();
     let found = match scalar.tag.as_deref() {
         None if !scalar.plain => return Ok(text.into()),
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     fn shown(text: &str, tag: Option<&str>, plain: bool) -> Result<String, String> {
-        let scalar = Scalar::new(text.to_owned(), tag.map(str::to_owned), plain);
+        let scalar = YamlScalar::new(text.to_owned(), tag.map(str::to_owned), plain);
         resolve(&scalar).map(|value| value.to_string())
     }
 

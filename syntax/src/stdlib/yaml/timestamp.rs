@@ -1,13 +1,13 @@
 //! Normalises YAML timestamps to RFC 3339 strings.
 
 /// Parses a date with a four-digit year and an optional time.
-struct Reader<'a> {
+struct TimestampReader<'a> {
     rest: &'a str,
 }
 
 /// Returns the timestamp in RFC 3339 format, or `None` if it is not a valid date.
 pub(super) fn normal(text: &str) -> Option<String> {
-    let mut reader = Reader { rest: text };
+    let mut reader = TimestampReader { rest: text };
     let year = reader.number(4, 4)?;
     reader.eat('-')?;
     let month = reader.number(1, 2)?;
@@ -51,7 +51,7 @@ fn days(year: u32, month: u32) -> u32 {
     }
 }
 
-impl Reader<'_> {
+impl TimestampReader<'_> {
     fn eat(&mut self, ch: char) -> Option<()> {
         self.rest = self.rest.strip_prefix(ch)?;
         Some(())

@@ -11,14 +11,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     connection::{Connection, Listener, Listeners, lock},
-    store::{Cacheable, Reflector, Store},
+    store::{Cacheable, ObjectStore, Reflector},
     watch::{EventHandler, StatusListener, Watch, Watched},
 };
 
 /// A shared watch. It stops when the last reference is dropped.
 pub(super) struct Feed<O> {
     path: String,
-    subscribers: Arc<Subscribers<O>>,
+    subscribers: Arc<WatchSubscribers<O>>,
     /// Caches shared by subscribers that need the same fields.
     shared: Mutex<Vec<Weak<dyn Any + Send + Sync>>>,
     ended: CancellationToken,
@@ -29,14 +29,14 @@ pub(super) struct Feed<O> {
 }
 
 /// The subscribers of a feed.
-struct Subscribers<O> {
+struct WatchSubscribers<O> {
     known: Mutex<FeedState<O>>,
     /// Requests a relist for a new subscriber.
     anew: Notify,
 }
 
 struct FeedState<O> {
-    subscribers: Vec<Weak<Subscription<O>>>,
+    subscribers: Vec<Weak<WatchSubscription<O>>>,
     /// Whether any objects have been delivered since the last list started.
     has_begun: bool,
     /// The current watch error.
@@ -44,12 +44,12 @@ struct FeedState<O> {
 }
 
 /// A subscription, which is active while it is referenced.
-struct Subscription<O> {
+struct WatchSubscription<O> {
     listeners: Arc<Listeners>,
-    told: Mutex<Subscriber<O>>,
+    told: Mutex<WatchSubscriber<O>>,
 }
 
-struct Subscriber<O> {
+struct WatchSubscriber<O> {
     taker: Box<dyn EventHandler<O>>,
     /// Whether it joined mid-stream and waits for the next list.
     waits: bool,
@@ -57,9 +57,9 @@ struct Subscriber<O> {
 
 /// An object cache shared by all subscribers with the same cached type.
 struct SharedStore<K: Cacheable> {
-    store: Arc<Store<K>>,
+    store: Arc<ObjectStore<K>>,
     listeners: Arc<Listeners>,
-    _seat: Arc<Subscription<K::Object>>,
+    _seat: Arc<WatchSubscription<K::Object>>,
     feed: Arc<Feed<K::Object>>,
 }
 
@@ -76,7 +76,7 @@ impl<O: Watched> Feed<O> {
         connection: &Arc<Connection>,
         watch: impl FnOnce(Arc<dyn StatusListener>) -> Watch<O>,
     ) -> Self {
-        let subscribers: Arc<Subscribers<O>> = Arc::default();
+        let subscribers: Arc<WatchSubscribers<O>> = Arc::default();
         let (watch, mut told) = (watch(subscribers.clone()), subscribers.clone());
         let (mut task, ended) = (JoinSet::new(), CancellationToken::new());
         let guard = ended.clone().drop_guard();
@@ -102,7 +102,7 @@ impl<O: Watched> Feed<O> {
 
     /// The receiver of the watch's status updates.
     pub(super) fn status_listener(&self) -> Weak<dyn StatusListener> {
-        let subscribers: Weak<Subscribers<O>> = Arc::downgrade(&self.subscribers);
+        let subscribers: Weak<WatchSubscribers<O>> = Arc::downgrade(&self.subscribers);
         subscribers
     }
 
@@ -129,7 +129,7 @@ impl<O: Watched> Feed<O> {
                 _listener: listener,
             };
         }
-        let (store, listeners): (Arc<Store<K>>, Arc<Listeners>) = Default::default();
+        let (store, listeners): (Arc<ObjectStore<K>>, Arc<Listeners>) = Default::default();
         listeners.admit(&self.path, &listener);
         let reflector = Reflector::new(&store, &listeners);
         let new = Arc::new(SharedStore {
@@ -162,7 +162,7 @@ impl<O: Watched> Feed<O> {
         &self,
         taker: impl EventHandler<O>,
         listeners: Arc<Listeners>,
-    ) -> Arc<Subscription<O>> {
+    ) -> Arc<WatchSubscription<O>> {
         let mut known = lock(&self.subscribers.known);
         if let Some(problem) = &known.problem {
             listeners.failed(&self.path, problem.clone());
@@ -171,9 +171,9 @@ impl<O: Watched> Feed<O> {
         if known.has_begun || known.problem.is_some() {
             self.subscribers.anew.notify_one();
         }
-        let subscription = Arc::new(Subscription {
+        let subscription = Arc::new(WatchSubscription {
             listeners,
-            told: Mutex::new(Subscriber {
+            told: Mutex::new(WatchSubscriber {
                 taker: Box::new(taker),
                 waits: known.has_begun,
             }),
@@ -183,7 +183,7 @@ impl<O: Watched> Feed<O> {
     }
 }
 
-impl<O> Default for Subscribers<O> {
+impl<O> Default for WatchSubscribers<O> {
     fn default() -> Self {
         Self {
             known: Mutex::new(FeedState {
@@ -198,14 +198,14 @@ impl<O> Default for Subscribers<O> {
 
 impl<O> FeedState<O> {
     /// Returns the live subscriptions.
-    fn subscribers(&mut self) -> Vec<Arc<Subscription<O>>> {
+    fn subscribers(&mut self) -> Vec<Arc<WatchSubscription<O>>> {
         self.subscribers
             .retain(|subscription| subscription.strong_count() > 0);
         self.subscribers.iter().filter_map(Weak::upgrade).collect()
     }
 }
 
-impl<O: Watched> EventHandler<O> for Arc<Subscribers<O>> {
+impl<O: Watched> EventHandler<O> for Arc<WatchSubscribers<O>> {
     fn take(&mut self, event: Event<O>) {
         let begins = matches!(event, Event::Init);
         let mut known = lock(&self.known);
@@ -228,7 +228,7 @@ impl<O: Watched> EventHandler<O> for Arc<Subscribers<O>> {
     }
 }
 
-impl<O: Watched> Subscription<O> {
+impl<O: Watched> WatchSubscription<O> {
     fn take(&self, event: Event<O>) {
         let mut told = lock(&self.told);
         told.waits &= !matches!(event, Event::Init);
@@ -238,7 +238,7 @@ impl<O: Watched> Subscription<O> {
     }
 }
 
-impl<O: Watched> StatusListener for Subscribers<O> {
+impl<O: Watched> StatusListener for WatchSubscribers<O> {
     fn failed(&self, path: &str, message: String) {
         let mut known = lock(&self.known);
         known.problem = Some(message.clone());
@@ -261,7 +261,7 @@ impl<O: Watched> StatusListener for Subscribers<O> {
 }
 
 impl<K: Cacheable> StoreHandle<K> {
-    pub(super) fn store(&self) -> &Store<K> {
+    pub(super) fn store(&self) -> &ObjectStore<K> {
         &self.shared.store
     }
 

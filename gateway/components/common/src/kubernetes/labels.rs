@@ -5,16 +5,16 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 /// A target's labels under construction. For duplicate names, the last value wins.
 #[derive(Clone, Debug, Default)]
-pub struct Labels(Vec<(String, String)>);
+pub struct TargetLabelBuilder(Vec<(String, String)>);
 
-impl Labels {
+impl TargetLabelBuilder {
     /// Sets `__meta_kubernetes_<name>`.
     pub fn set(&mut self, name: &str, value: impl Into<String>) {
         let name = format!("__meta_kubernetes_{name}");
         self.0.push((name, value.into()));
     }
 
-    /// Like [`Labels::set`], if there is a value.
+    /// Like [`TargetLabelBuilder::set`], if there is a value.
     pub fn set_some(&mut self, name: &str, value: Option<impl Into<String>>) {
         if let Some(value) = value {
             self.set(name, value);

@@ -1,9 +1,9 @@
 //! A compact cached form of pods, of which a large cluster has tens of thousands.
 
-use engine::discovery::TextMap;
+use engine::discovery::StringMap;
 
 use super::{
-    labels::{HasMetadata, Labels, name, namespace, text},
+    labels::{HasMetadata, TargetLabelBuilder, name, namespace, text},
     pod_object::{ContainerPort, ContainerSpec, PodObject, PodStatus},
     watch::Cacheable,
 };
@@ -18,29 +18,29 @@ pub struct Pod {
     pub ip: Box<str>,
     /// Empty until the pod is scheduled.
     pub node: Box<str>,
-    pub labels: TextMap,
-    annotations: TextMap,
+    pub labels: StringMap,
+    annotations: StringMap,
     /// Other fields, keyed by target label name.
-    about: TextMap,
+    about: StringMap,
     /// Init containers come last.
-    pub containers: Box<[Container]>,
+    pub containers: Box<[CachedContainer]>,
 }
 
 /// A container of a pod.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Container {
+pub struct CachedContainer {
     pub name: Box<str>,
     pub image: Box<str>,
     /// Assigned by the runtime when the container starts.
     pub id: Box<str>,
     /// Whether it is an init container.
     pub is_init: bool,
-    pub ports: Box<[Port]>,
+    pub ports: Box<[CachedPort]>,
 }
 
 /// A port of a container.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Port {
+pub struct CachedPort {
     pub number: i32,
     pub name: Box<str>,
     pub protocol: Box<str>,
@@ -52,7 +52,7 @@ impl Cacheable for Pod {
     fn keep(pod: PodObject) -> Self {
         let metadata = &pod.metadata;
         let (spec, status) = (pod.spec.unwrap_or_default(), pod.status.unwrap_or_default());
-        let container = |container: ContainerSpec, is_init| Container {
+        let container = |container: ContainerSpec, is_init| CachedContainer {
             id: id(&status, &container.name).into(),
             name: container.name.into(),
             image: container.image.unwrap_or_default().into(),
@@ -61,7 +61,7 @@ impl Cacheable for Pod {
                 .ports
                 .into_iter()
                 .flatten()
-                .map(Port::new)
+                .map(CachedPort::new)
                 .collect(),
         };
         let ordinary = spec.containers.into_iter().flatten();
@@ -91,9 +91,9 @@ impl Cacheable for Pod {
             uid: text(&metadata.uid).into(),
             ip: text(&status.pod_ip).into(),
             node: text(&spec.node_name).into(),
-            labels: TextMap::new(metadata.labels.iter().flatten()),
-            annotations: TextMap::new(metadata.annotations.iter().flatten()),
-            about: TextMap::new(about),
+            labels: StringMap::new(metadata.labels.iter().flatten()),
+            annotations: StringMap::new(metadata.annotations.iter().flatten()),
+            about: StringMap::new(about),
             containers,
         }
     }
@@ -103,7 +103,7 @@ impl Cacheable for Pod {
     }
 }
 
-impl Port {
+impl CachedPort {
     fn new(port: ContainerPort) -> Self {
         Self {
             number: port.container_port,
@@ -128,8 +128,8 @@ impl HasMetadata for Pod {
 }
 
 /// Returns the labels of every target that the pod backs.
-pub fn labels(pod: &Pod) -> Labels {
-    let mut labels = Labels::default();
+pub fn labels(pod: &Pod) -> TargetLabelBuilder {
+    let mut labels = TargetLabelBuilder::default();
     labels.set("pod_ip", &*pod.ip);
     labels.set("pod_node_name", &*pod.node);
     labels.set("pod_uid", &*pod.uid);

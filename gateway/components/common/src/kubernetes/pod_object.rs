@@ -54,7 +54,7 @@ pub struct ContainerPort {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PodStatus {
-    pub conditions: Option<Vec<Condition>>,
+    pub conditions: Option<Vec<PodCondition>>,
     pub container_statuses: Option<Vec<ContainerStatus>>,
     pub ephemeral_container_statuses: Option<Vec<ContainerStatus>>,
     #[serde(rename = "hostIP")]
@@ -71,7 +71,7 @@ pub struct PodStatus {
 /// A pod condition.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Condition {
+pub struct PodCondition {
     pub status: String,
     #[serde(rename = "type")]
     pub kind: String,
@@ -99,7 +99,7 @@ pub struct PodAddress {
 /// The metadata fields in use.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Metadata {
+struct PodMetadata {
     annotations: Option<BTreeMap<String, String>>,
     creation_timestamp: Option<Time>,
     labels: Option<BTreeMap<String, String>>,
@@ -111,7 +111,7 @@ struct Metadata {
 }
 
 fn metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
-    let found = Metadata::deserialize(deserializer)?;
+    let found = PodMetadata::deserialize(deserializer)?;
     Ok(ObjectMeta {
         annotations: found.annotations,
         creation_timestamp: found.creation_timestamp,

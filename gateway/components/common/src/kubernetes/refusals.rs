@@ -294,13 +294,13 @@ mod tests {
     use super::*;
 
     /// A mock API server that stores events by path and records requests.
-    struct Server {
+    struct MockApiServer {
         may_write: bool,
         events: Mutex<BTreeMap<String, Value>>,
         requests: watch::Sender<Vec<String>>,
     }
 
-    impl Server {
+    impl MockApiServer {
         fn new(may_write: bool) -> Arc<Self> {
             Arc::new(Self {
                 may_write,
@@ -380,7 +380,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn repeated_rejection_updates_one_event() {
-        let server = Server::new(true);
+        let server = MockApiServer::new(true);
         let refusals = RejectionReporter::new(&server.client(), "a");
         refusals.are(vec![refusal("no port")]);
         server.wait_for_requests("POST 201", 3).await;
@@ -422,7 +422,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn skips_events_without_permission() {
-        let server = Server::new(false);
+        let server = MockApiServer::new(false);
         let refusals = RejectionReporter::new(&server.client(), "a");
         refusals.are(vec![refusal("no port"), refusal("no path")]);
         server.wait_for_requests("POST 201", 1).await;

@@ -57,7 +57,7 @@ pub fn keyed<K: Cacheable>(object: K::Object) -> (String, Arc<K>) {
 }
 
 /// The cached objects.
-pub(super) struct Store<K> {
+pub(super) struct ObjectStore<K> {
     objects: Mutex<Objects<K>>,
     /// Whether the initial list is complete.
     is_ready: watch::Sender<bool>,
@@ -65,7 +65,7 @@ pub(super) struct Store<K> {
     is_refused: AtomicBool,
 }
 
-impl<K> Default for Store<K> {
+impl<K> Default for ObjectStore<K> {
     fn default() -> Self {
         Self {
             objects: Mutex::default(),
@@ -75,7 +75,7 @@ impl<K> Default for Store<K> {
     }
 }
 
-impl<K> Store<K> {
+impl<K> ObjectStore<K> {
     /// Waits for the initial list.
     pub(super) async fn ready(&self) {
         // This fails only if the sender is dropped, and `self` owns it.
@@ -114,14 +114,14 @@ impl<K> Store<K> {
 
 /// Applies watch events to a store.
 pub(super) struct Reflector<K> {
-    store: Arc<Store<K>>,
+    store: Arc<ObjectStore<K>>,
     listeners: Arc<Listeners>,
     /// The keys seen by the list in progress.
     listed: HashSet<String>,
 }
 
 impl<K: Cacheable> Reflector<K> {
-    pub(super) fn new(store: &Arc<Store<K>>, listeners: &Arc<Listeners>) -> Self {
+    pub(super) fn new(store: &Arc<ObjectStore<K>>, listeners: &Arc<Listeners>) -> Self {
         Self {
             store: store.clone(),
             listeners: listeners.clone(),

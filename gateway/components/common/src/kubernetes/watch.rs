@@ -17,7 +17,7 @@ use prometheus_client::metrics::counter::Counter;
 use serde::de::DeserializeOwned;
 use tokio::{sync::Notify, task::JoinSet};
 
-use super::store::Store;
+use super::store::ObjectStore;
 pub use super::store::{Cacheable, keyed};
 use super::{
     client::{OpenListener, explain},
@@ -273,7 +273,7 @@ impl<K> Watched for K where
 }
 
 impl<K: Cacheable> WatchedObjects<K> {
-    fn stores(&self) -> impl Iterator<Item = &Store<K>> {
+    fn stores(&self) -> impl Iterator<Item = &ObjectStore<K>> {
         self.0.iter().map(StoreHandle::store)
     }
 
@@ -281,7 +281,7 @@ impl<K: Cacheable> WatchedObjects<K> {
     /// unless all are forbidden, in which case this keeps waiting.
     pub async fn objects(&self) -> Objects<K> {
         let mut objects = Objects::new();
-        let knows_nothing = self.stores().all(Store::is_refused);
+        let knows_nothing = self.stores().all(ObjectStore::is_refused);
         let stores = self.stores();
         for store in stores.filter(|store| knows_nothing || !store.is_refused()) {
             store.ready().await;
@@ -298,7 +298,7 @@ impl<K: Cacheable> WatchedObjects<K> {
 
     /// Whether any initial list was denied.
     pub fn is_refused(&self) -> bool {
-        self.stores().any(Store::is_refused)
+        self.stores().any(ObjectStore::is_refused)
     }
 
     /// Copies the currently known objects into `objects`.

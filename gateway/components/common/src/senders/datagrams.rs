@@ -31,13 +31,13 @@ pub(super) async fn listen<S: Service>(
         return;
     };
     let mut buffer = vec![0; datagrams.bytes_max()];
-    let mut lost = Lost::new(socket);
+    let mut lost = KernelDropCounter::new(socket);
     let outlet = &service.way().outlet.without_backpressure();
     loop {
         let is_last = stop.is_cancelled();
         if datagrams.is_empty() && !is_last {
             tokio::select! {
-                received = socket.recv_from(&mut buffer) => take(&mut datagrams, received, &buffer).await,
+                received = socket.recv_from(&mut buffer) => receive_batch(&mut datagrams, received, &buffer).await,
                 () = stop.cancelled() => {}
                 () = lost.count(outlet) => {}
             }
@@ -45,7 +45,7 @@ pub(super) async fn listen<S: Service>(
         while datagrams.len() < BATCH_LINES
             && let Ok(received) = socket.try_recv_from(&mut buffer)
         {
-            take(&mut datagrams, Ok(received), &buffer).await;
+            receive_batch(&mut datagrams, Ok(received), &buffer).await;
         }
         let taken = datagrams.take();
         let mut written = pin!(forward(service, outlet, taken, None, stop));
@@ -54,7 +54,7 @@ pub(super) async fn listen<S: Service>(
             tokio::select! {
                 _ = &mut written => break,
                 received = socket.recv_from(&mut buffer), if has_room => {
-                    take(&mut datagrams, received, &buffer).await;
+                    receive_batch(&mut datagrams, received, &buffer).await;
                 }
                 () = lost.count(outlet) => {}
             }
@@ -65,7 +65,7 @@ pub(super) async fn listen<S: Service>(
     }
 }
 
-async fn take(
+async fn receive_batch(
     datagrams: &mut impl Datagrams,
     received: io::Result<(usize, SocketAddr)>,
     buffer: &[u8],
@@ -84,14 +84,14 @@ async fn take(
 }
 
 /// Counts datagrams that the kernel dropped because the receive buffer was full.
-struct Lost {
+struct KernelDropCounter {
     /// The socket's inode number, which identifies it in `/proc/self/net/udp`.
     socket: Option<String>,
     known: u64,
     look: Interval,
 }
 
-impl Lost {
+impl KernelDropCounter {
     fn new(socket: &UdpSocket) -> Self {
         let about = rustix::fs::fstat(socket);
         let socket = about.ok().map(|about| about.st_ino.to_string());
@@ -151,7 +151,7 @@ mod tests {
     #[tokio::test]
     async fn unread_socket_reports_dropped_datagrams() {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let known = Lost::new(&socket);
+        let known = KernelDropCounter::new(&socket);
         assert_eq!(known.known, 0);
         let sender = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let to = socket.local_addr().unwrap();

@@ -6,12 +6,12 @@ use super::source::Variable;
 
 /// All profiles, merged from both files.
 #[derive(Debug, Default)]
-pub(super) struct Profiles(BTreeMap<String, BTreeMap<String, String>>);
+pub(super) struct AwsProfiles(BTreeMap<String, BTreeMap<String, String>>);
 
 /// The settings of one profile.
 pub(super) type Profile = BTreeMap<String, String>;
 
-impl Profiles {
+impl AwsProfiles {
     /// Reads both files, ignoring missing ones.
     pub(super) fn read(variable: Variable<'_>) -> Self {
         let path = |name: &str, usual: &str| {
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn merges_profiles_from_both_files() {
-        let mut profiles = Profiles::default();
+        let mut profiles = AwsProfiles::default();
         profiles.add(
             "# mine\n[default]\nregion = eu-west-1 # here\n\n[profile a b]\nrole_arn=arn:x\ns3 =\n  region = no\n\
              [sso-session x]\nregion = no\n",

@@ -8,7 +8,7 @@ use syntax::Secret;
 use super::{
     Sigv4,
     keys::Keys,
-    profile::{Profile, Profiles},
+    profile::{AwsProfiles, Profile},
 };
 
 /// Maximum length of a `source_profile` chain. A longer one is treated as a cycle.
@@ -74,8 +74,8 @@ impl Role {
 /// # Errors
 /// Fails if the settings are incomplete or invalid.
 pub(super) fn find(block: &Sigv4, variable: Variable<'_>) -> Result<(Source, String), String> {
-    let chain = Chain {
-        profiles: Profiles::read(variable),
+    let chain = CredentialChain {
+        profiles: AwsProfiles::read(variable),
         variable,
     };
     let name = Some(block.profile.clone()).filter(|name| !name.is_empty());
@@ -115,12 +115,12 @@ pub(super) fn find(block: &Sigv4, variable: Variable<'_>) -> Result<(Source, Str
     Ok((Source::Assumed { role, with }, region))
 }
 
-struct Chain<'a> {
-    profiles: Profiles,
+struct CredentialChain<'a> {
+    profiles: AwsProfiles,
     variable: Variable<'a>,
 }
 
-impl Chain<'_> {
+impl CredentialChain<'_> {
     fn of_environment(&self) -> Result<Option<Source>, String> {
         let variable = self.variable;
         let (name, secret) = (

@@ -16,9 +16,9 @@ use super::value::Datum;
 
 /// A template function.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Function(&'static FunctionEntry);
+pub(super) struct TemplateFunction(&'static FunctionEntry);
 
-impl PartialEq for Function {
+impl PartialEq for TemplateFunction {
     fn eq(&self, other: &Self) -> bool {
         self.0.0 == other.0.0
     }
@@ -70,10 +70,10 @@ const UNSUPPORTED: [&str; 14] = [
 ///
 /// # Errors
 /// Fails if it is unknown or unsupported.
-pub(super) fn function(name: &str) -> Result<Function, String> {
+pub(super) fn function(name: &str) -> Result<TemplateFunction, String> {
     let mut rows = TABLES.iter().flat_map(|table| table.iter());
     if let Some(row) = rows.find(|(known, ..)| *known == name) {
-        return Ok(Function(row));
+        return Ok(TemplateFunction(row));
     }
     Err(if UNSUPPORTED.contains(&name) {
         format!(
@@ -85,7 +85,7 @@ pub(super) fn function(name: &str) -> Result<Function, String> {
     })
 }
 
-impl Function {
+impl TemplateFunction {
     /// For `and` and `or`, returns the truth value that short-circuits evaluation.
     pub(super) fn ends_at(self) -> Option<bool> {
         match self.0.0 {

@@ -4,15 +4,15 @@ use super::value::whole_number;
 
 /// A piece of a template.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Piece {
+pub(super) enum TemplateSegment {
     Text(String),
     /// The tokens between `{{` and `}}`.
-    Action(Vec<Token>),
+    Action(Vec<ActionToken>),
 }
 
 /// A token in an action.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Token {
+pub(super) enum ActionToken {
     /// A function name or keyword.
     Name(String),
     /// `.name`. The name is empty for a lone `.`.
@@ -31,7 +31,7 @@ pub(super) enum Token {
 ///
 /// # Errors
 /// Fails on an unclosed action or quote, or an unexpected character.
-pub(super) fn pieces(text: &str) -> Result<Vec<Piece>, String> {
+pub(super) fn pieces(text: &str) -> Result<Vec<TemplateSegment>, String> {
     let blank = |letter: char| matches!(letter, ' ' | '\t' | '\r' | '\n');
     let mut pieces = Vec::new();
     let mut rest = text;
@@ -49,7 +49,7 @@ pub(super) fn pieces(text: &str) -> Result<Vec<Piece>, String> {
             action
         };
         if !before.is_empty() {
-            pieces.push(Piece::Text(before.to_owned()));
+            pieces.push(TemplateSegment::Text(before.to_owned()));
         }
         let (tokens, behind) = match action.strip_prefix("/*") {
             Some(comment) => {
@@ -70,7 +70,7 @@ pub(super) fn pieces(text: &str) -> Result<Vec<Piece>, String> {
                 (Some(tokens), behind)
             }
         };
-        pieces.extend(tokens.map(Piece::Action));
+        pieces.extend(tokens.map(TemplateSegment::Action));
         rest = behind;
     }
     let last = if trims {
@@ -79,13 +79,13 @@ pub(super) fn pieces(text: &str) -> Result<Vec<Piece>, String> {
         rest
     };
     if !last.is_empty() {
-        pieces.push(Piece::Text(last.to_owned()));
+        pieces.push(TemplateSegment::Text(last.to_owned()));
     }
     Ok(pieces)
 }
 
 /// Returns an action's tokens, the remaining text, and whether to trim the whitespace that follows.
-fn action_tokens(text: &str) -> Result<(Vec<Token>, &str, bool), String> {
+fn action_tokens(text: &str) -> Result<(Vec<ActionToken>, &str, bool), String> {
     let mut tokens = Vec::new();
     let mut rest = text;
     loop {
@@ -94,7 +94,7 @@ fn action_tokens(text: &str) -> Result<(Vec<Token>, &str, bool), String> {
             if let Some(behind) = trimmed.strip_prefix("-}}") {
                 return Ok((tokens, behind, true));
             }
-            tokens.push(Token::Space);
+            tokens.push(ActionToken::Space);
         }
         if let Some(behind) = trimmed.strip_prefix("}}") {
             return Ok((tokens, behind, false));
@@ -111,7 +111,7 @@ fn word(text: &str) -> (&str, &str) {
     text.split_at(end)
 }
 
-fn token(text: &str) -> Result<(Token, &str), String> {
+fn token(text: &str) -> Result<(ActionToken, &str), String> {
     let first = text
         .chars()
         .next()
@@ -122,33 +122,33 @@ fn token(text: &str) -> Result<(Token, &str), String> {
         '.' if behind.starts_with(|c: char| c.is_ascii_digit()) => number(text),
         '.' if behind.starts_with(|c: char| c.is_alphabetic() || c == '_') => {
             let (name, rest) = word(behind);
-            Ok((Token::Field(name.to_owned()), rest))
+            Ok((ActionToken::Field(name.to_owned()), rest))
         }
-        '.' => Ok((Token::Field(String::new()), behind)),
+        '.' => Ok((ActionToken::Field(String::new()), behind)),
         '$' => {
             let (name, rest) = word(behind);
-            Ok((Token::Variable(name.to_owned()), rest))
+            Ok((ActionToken::Variable(name.to_owned()), rest))
         }
         '"' | '\'' => quoted(text, first),
         '`' => {
             let (raw, rest) = behind.split_once('`').ok_or("a quote is not closed")?;
-            Ok((Token::Text(raw.to_owned()), rest))
+            Ok((ActionToken::Text(raw.to_owned()), rest))
         }
         _ if first.is_ascii_digit() || is_signed => number(text),
         _ if first.is_alphabetic() || first == '_' => {
             let (name, rest) = word(text);
-            Ok((Token::Name(name.to_owned()), rest))
+            Ok((ActionToken::Name(name.to_owned()), rest))
         }
         _ => {
             let signs = [":=", "=", "|", "(", ")", ","];
             let sign = signs.into_iter().find(|sign| text.starts_with(sign));
             let sign = sign.ok_or_else(|| format!("unexpected character {first:?}"))?;
-            Ok((Token::Sign(sign), &text[sign.len()..]))
+            Ok((ActionToken::Sign(sign), &text[sign.len()..]))
         }
     }
 }
 
-fn number(text: &str) -> Result<(Token, &str), String> {
+fn number(text: &str) -> Result<(ActionToken, &str), String> {
     let is_part = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_');
     let mut end = text[1..]
         .find(|letter| !is_part(letter))
@@ -163,15 +163,15 @@ fn number(text: &str) -> Result<(Token, &str), String> {
     }
     let (digits, rest) = text.split_at(end);
     let token = match (whole_number(digits), digits.replace('_', "").parse()) {
-        (Some(int), _) => Token::Int(int),
-        (_, Ok(float)) => Token::Float(float),
+        (Some(int), _) => ActionToken::Int(int),
+        (_, Ok(float)) => ActionToken::Float(float),
         _ => return Err(format!("{digits:?} is not a valid number")),
     };
     Ok((token, rest))
 }
 
 /// Reads a double-quoted string, or a single-quoted character, which is a number.
-fn quoted(text: &str, quote: char) -> Result<(Token, &str), String> {
+fn quoted(text: &str, quote: char) -> Result<(ActionToken, &str), String> {
     let mut escaped = false;
     let end = text.char_indices().skip(1).find_map(|(at, letter)| {
         let ends = letter == quote && !escaped;
@@ -182,8 +182,8 @@ fn quoted(text: &str, quote: char) -> Result<(Token, &str), String> {
     let mut reader = crate::labels::Reader::new(&text[..=end]);
     let inner = reader.quoted()?.unwrap_or_default();
     let token = match (quote, inner.chars().next()) {
-        ('\'', Some(letter)) => Token::Int(i64::from(u32::from(letter))),
-        _ => Token::Text(inner),
+        ('\'', Some(letter)) => ActionToken::Int(i64::from(u32::from(letter))),
+        _ => ActionToken::Text(inner),
     };
     Ok((token, &text[end + 1..]))
 }

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use super::{
-    functions::{Function, function},
-    lexer::{Piece, Token, pieces},
+    functions::{TemplateFunction, function},
+    lexer::{ActionToken, TemplateSegment, pieces},
     value::Datum,
 };
 
@@ -13,7 +13,7 @@ const DEPTH_MAX: usize = 100;
 
 /// A syntax tree node.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Node {
+pub(super) enum TemplateNode {
     Text(String),
     /// An action whose result is printed.
     Print(Pipeline),
@@ -32,8 +32,8 @@ pub(super) enum Node {
 /// A template and the named templates it defines.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Tree {
-    pub(super) nodes: Vec<Node>,
-    pub(super) named: HashMap<String, Vec<Node>>,
+    pub(super) nodes: Vec<TemplateNode>,
+    pub(super) named: HashMap<String, Vec<TemplateNode>>,
 }
 
 /// A sequence of commands. Each receives the previous result as its last argument.
@@ -84,7 +84,7 @@ pub(super) enum Operand {
     /// A parenthesized pipeline and a field path.
     Group(Box<Pipeline>, Vec<String>),
     /// A function and a field path. As an argument, it is called without arguments.
-    Call(Function, Vec<String>),
+    Call(TemplateFunction, Vec<String>),
 }
 
 /// Parses a template.
@@ -92,7 +92,7 @@ pub(super) enum Operand {
 /// # Errors
 /// Fails on a syntax error.
 pub(super) fn parse(text: &str) -> Result<Tree, String> {
-    let mut parser = Parser {
+    let mut parser = TemplateParser {
         pieces: pieces(text)?.into_iter(),
         variables: vec![String::new()],
         depth: 0,
@@ -101,97 +101,100 @@ pub(super) fn parse(text: &str) -> Result<Tree, String> {
     let (nodes, end) = parser.nodes()?;
     let named = parser.named;
     match end {
-        End::Text => Ok(Tree { nodes, named }),
-        End::Block | End::Else(_) => Err("unexpected {{end}} or {{else}}".to_owned()),
+        ListTerminator::Text => Ok(Tree { nodes, named }),
+        ListTerminator::Block | ListTerminator::Else(_) => {
+            Err("unexpected {{end}} or {{else}}".to_owned())
+        }
     }
 }
 
 /// The terminator of a list of nodes.
-enum End {
+enum ListTerminator {
     Text,
     Block,
     /// `{{else}}`, with the tokens after the keyword.
-    Else(Vec<Token>),
+    Else(Vec<ActionToken>),
 }
 
-struct Parser {
-    pieces: std::vec::IntoIter<Piece>,
+struct TemplateParser {
+    pieces: std::vec::IntoIter<TemplateSegment>,
     variables: Vec<String>,
     depth: usize,
-    named: HashMap<String, Vec<Node>>,
+    named: HashMap<String, Vec<TemplateNode>>,
 }
 
 /// A cursor over the tokens of an action.
-struct Tokens {
-    tokens: std::iter::Peekable<std::vec::IntoIter<Token>>,
+struct TokenCursor {
+    tokens: std::iter::Peekable<std::vec::IntoIter<ActionToken>>,
 }
 
-impl Tokens {
-    fn new(tokens: Vec<Token>) -> Self {
+impl TokenCursor {
+    fn new(tokens: Vec<ActionToken>) -> Self {
         Self {
             tokens: tokens.into_iter().peekable(),
         }
     }
 
     fn skip_spaces(&mut self) {
-        while self.tokens.next_if_eq(&Token::Space).is_some() {}
+        while self.tokens.next_if_eq(&ActionToken::Space).is_some() {}
     }
 
-    fn peek(&mut self) -> Option<&Token> {
+    fn peek(&mut self) -> Option<&ActionToken> {
         self.skip_spaces();
         self.tokens.peek()
     }
 
-    fn next(&mut self) -> Option<Token> {
+    fn next(&mut self) -> Option<ActionToken> {
         self.skip_spaces();
         self.tokens.next()
     }
 
     fn take(&mut self, sign: &'static str) -> bool {
         self.skip_spaces();
-        self.tokens.next_if_eq(&Token::Sign(sign)).is_some()
+        self.tokens.next_if_eq(&ActionToken::Sign(sign)).is_some()
     }
 
     /// Consumes the field accesses that follow without whitespace.
     fn fields(&mut self) -> Vec<String> {
-        let is_field = |token: &Token| matches!(token, Token::Field(name) if !name.is_empty());
+        let is_field =
+            |token: &ActionToken| matches!(token, ActionToken::Field(name) if !name.is_empty());
         let mut fields = Vec::new();
-        while let Some(Token::Field(name)) = self.tokens.next_if(is_field) {
+        while let Some(ActionToken::Field(name)) = self.tokens.next_if(is_field) {
             fields.push(name);
         }
         fields
     }
 }
 
-impl Parser {
-    fn nodes(&mut self) -> Result<(Vec<Node>, End), String> {
+impl TemplateParser {
+    fn nodes(&mut self) -> Result<(Vec<TemplateNode>, ListTerminator), String> {
         let mut nodes = Vec::new();
         while let Some(piece) = self.pieces.next() {
             let tokens = match piece {
-                Piece::Text(text) => {
-                    nodes.push(Node::Text(text));
+                TemplateSegment::Text(text) => {
+                    nodes.push(TemplateNode::Text(text));
                     continue;
                 }
-                Piece::Action(tokens) => tokens,
+                TemplateSegment::Action(tokens) => tokens,
             };
-            let mut words = Tokens::new(tokens);
+            let mut words = TokenCursor::new(tokens);
             let keyword = match words.peek() {
-                Some(Token::Name(name)) => name.clone(),
+                Some(ActionToken::Name(name)) => name.clone(),
                 _ => String::new(),
             };
             match keyword.as_str() {
-                "end" => return Ok((nodes, End::Block)),
+                "end" => return Ok((nodes, ListTerminator::Block)),
                 "else" => {
                     words.next();
                     words.skip_spaces();
-                    return Ok((nodes, End::Else(words.tokens.collect())));
+                    return Ok((nodes, ListTerminator::Else(words.tokens.collect())));
                 }
                 "if" | "with" | "range" => {
                     words.next();
                     nodes.push(self.block(&keyword, words)?);
                 }
-                "break" => nodes.push(Node::Break),
-                "continue" => nodes.push(Node::Continue),
+                "break" => nodes.push(TemplateNode::Break),
+                "continue" => nodes.push(TemplateNode::Continue),
                 "define" if self.depth > 0 => {
                     return Err("{{define}} is not allowed within another block".to_owned());
                 }
@@ -202,10 +205,10 @@ impl Parser {
                 _ => nodes.push(self.action(words)?),
             }
         }
-        Ok((nodes, End::Text))
+        Ok((nodes, ListTerminator::Text))
     }
 
-    fn block(&mut self, keyword: &str, words: Tokens) -> Result<Node, String> {
+    fn block(&mut self, keyword: &str, words: TokenCursor) -> Result<TemplateNode, String> {
         self.deeper()?;
         let known = self.variables.len();
         let node = self.open(keyword, words);
@@ -215,8 +218,12 @@ impl Parser {
     }
 
     /// Parses `define`, which yields no node, `template`, or `block`, which is both.
-    fn nested(&mut self, keyword: &str, mut words: Tokens) -> Result<Option<Node>, String> {
-        let Some(Token::Text(name)) = words.next() else {
+    fn nested(
+        &mut self,
+        keyword: &str,
+        mut words: TokenCursor,
+    ) -> Result<Option<TemplateNode>, String> {
+        let Some(ActionToken::Text(name)) = words.next() else {
             return Err(format!("{{{{{keyword}}}}} needs a name in quotes"));
         };
         let point = match words.peek() {
@@ -236,12 +243,12 @@ impl Parser {
             let (nodes, end) = self.nodes()?;
             self.depth -= 1;
             self.variables = known;
-            if !matches!(end, End::Block) {
+            if !matches!(end, ListTerminator::Block) {
                 return Err(format!("{{{{{keyword}}}}} has no {{{{end}}}}"));
             }
             self.named.insert(name.clone(), nodes);
         }
-        Ok((keyword != "define").then_some(Node::Template(name, point)))
+        Ok((keyword != "define").then_some(TemplateNode::Template(name, point)))
     }
 
     fn deeper(&mut self) -> Result<(), String> {
@@ -253,20 +260,20 @@ impl Parser {
         }
     }
 
-    fn open(&mut self, keyword: &str, mut words: Tokens) -> Result<Node, String> {
+    fn open(&mut self, keyword: &str, mut words: TokenCursor) -> Result<TemplateNode, String> {
         let (variables, pipeline) = self.declared(&mut words, keyword == "range")?;
         let (body, end) = self.nodes()?;
         let otherwise = match end {
-            End::Block => Vec::new(),
-            End::Text => return Err(format!("{{{{{keyword}}}}} has no {{{{end}}}}")),
-            End::Else(tokens) if tokens.is_empty() => match self.nodes()? {
-                (nodes, End::Block) => nodes,
+            ListTerminator::Block => Vec::new(),
+            ListTerminator::Text => return Err(format!("{{{{{keyword}}}}} has no {{{{end}}}}")),
+            ListTerminator::Else(tokens) if tokens.is_empty() => match self.nodes()? {
+                (nodes, ListTerminator::Block) => nodes,
                 _ => return Err(format!("{{{{{keyword}}}}} has no {{{{end}}}}")),
             },
-            End::Else(tokens) => {
-                let mut words = Tokens::new(tokens);
+            ListTerminator::Else(tokens) => {
+                let mut words = TokenCursor::new(tokens);
                 match words.next() {
-                    Some(Token::Name(next)) if matches!(next.as_str(), "if" | "with") => {
+                    Some(ActionToken::Name(next)) if matches!(next.as_str(), "if" | "with") => {
                         vec![self.block(&next, words)?]
                     }
                     _ => return Err("unexpected text after {{else}}".to_owned()),
@@ -278,23 +285,23 @@ impl Parser {
             pipeline
         };
         Ok(match keyword {
-            "if" => Node::If(with_variable(pipeline, variables), body, otherwise),
-            "with" => Node::With(with_variable(pipeline, variables), body, otherwise),
-            _ => Node::Range(variables, pipeline, body, otherwise),
+            "if" => TemplateNode::If(with_variable(pipeline, variables), body, otherwise),
+            "with" => TemplateNode::With(with_variable(pipeline, variables), body, otherwise),
+            _ => TemplateNode::Range(variables, pipeline, body, otherwise),
         })
     }
 
     /// Parses a pipeline with optional variable declarations.
     fn declared(
         &mut self,
-        words: &mut Tokens,
+        words: &mut TokenCursor,
         several: bool,
     ) -> Result<(Vec<String>, Pipeline), String> {
         words.skip_spaces();
-        let tokens: Vec<Token> = words.tokens.clone().collect();
-        let declares = tokens.contains(&Token::Sign(":="));
+        let tokens: Vec<ActionToken> = words.tokens.clone().collect();
+        let declares = tokens.contains(&ActionToken::Sign(":="));
         let mut variables = Vec::new();
-        while declares && let Some(Token::Variable(name)) = words.peek().cloned() {
+        while declares && let Some(ActionToken::Variable(name)) = words.peek().cloned() {
             words.next();
             variables.push(name);
             if words.take(":=") {
@@ -312,14 +319,14 @@ impl Parser {
         }
     }
 
-    fn action(&mut self, mut words: Tokens) -> Result<Node, String> {
+    fn action(&mut self, mut words: TokenCursor) -> Result<TemplateNode, String> {
         if words.peek().is_none() {
             return Err("empty action".to_owned());
         }
-        let mut ahead = Tokens {
+        let mut ahead = TokenCursor {
             tokens: words.tokens.clone(),
         };
-        if let Some(Token::Variable(name)) = ahead.next() {
+        if let Some(ActionToken::Variable(name)) = ahead.next() {
             let is_new = ahead.take(":=");
             if is_new || ahead.take("=") {
                 if !is_new {
@@ -329,17 +336,17 @@ impl Parser {
                 if is_new {
                     self.variables.push(name.clone());
                 }
-                return Ok(Node::Set(name, pipeline, is_new));
+                return Ok(TemplateNode::Set(name, pipeline, is_new));
             }
         }
         let pipeline = self.pipeline(&mut words)?;
         match words.next() {
-            None => Ok(Node::Print(pipeline)),
+            None => Ok(TemplateNode::Print(pipeline)),
             Some(token) => Err(format!("unexpected {token:?}")),
         }
     }
 
-    fn pipeline(&mut self, words: &mut Tokens) -> Result<Pipeline, String> {
+    fn pipeline(&mut self, words: &mut TokenCursor) -> Result<Pipeline, String> {
         let mut commands = vec![self.command(words)?];
         while words.take("|") {
             let command = self.command(words)?;
@@ -354,7 +361,7 @@ impl Parser {
         })
     }
 
-    fn command(&mut self, words: &mut Tokens) -> Result<Command, String> {
+    fn command(&mut self, words: &mut TokenCursor) -> Result<Command, String> {
         let Some(first) = self.operand(words)? else {
             return Err("missing command in pipeline".to_owned());
         };
@@ -370,33 +377,36 @@ impl Parser {
         }
     }
 
-    fn operand(&mut self, words: &mut Tokens) -> Result<Option<Operand>, String> {
-        let ends = |token: &Token| matches!(token, Token::Sign("|" | ")" | "," | ":=" | "="));
+    fn operand(&mut self, words: &mut TokenCursor) -> Result<Option<Operand>, String> {
+        let ends =
+            |token: &ActionToken| matches!(token, ActionToken::Sign("|" | ")" | "," | ":=" | "="));
         if words.peek().is_none_or(ends) {
             return Ok(None);
         }
         let literal = |literal| Ok(Some(Operand::Literal(literal)));
         match words.next() {
             None => Ok(None),
-            Some(Token::Text(text)) => literal(Literal::Text(text)),
-            Some(Token::Int(number)) => literal(Literal::Int(number)),
-            Some(Token::Float(number)) => literal(Literal::Float(number)),
-            Some(Token::Field(name)) if name.is_empty() => Ok(Some(Operand::Point(Vec::new()))),
-            Some(Token::Field(name)) => {
+            Some(ActionToken::Text(text)) => literal(Literal::Text(text)),
+            Some(ActionToken::Int(number)) => literal(Literal::Int(number)),
+            Some(ActionToken::Float(number)) => literal(Literal::Float(number)),
+            Some(ActionToken::Field(name)) if name.is_empty() => {
+                Ok(Some(Operand::Point(Vec::new())))
+            }
+            Some(ActionToken::Field(name)) => {
                 let fields = std::iter::once(name).chain(words.fields());
                 Ok(Some(Operand::Point(fields.collect())))
             }
-            Some(Token::Variable(name)) => {
+            Some(ActionToken::Variable(name)) => {
                 self.known(&name)?;
                 Ok(Some(Operand::Variable(name, words.fields())))
             }
-            Some(Token::Name(name)) => match name.as_str() {
+            Some(ActionToken::Name(name)) => match name.as_str() {
                 "true" => literal(Literal::Bool(true)),
                 "false" => literal(Literal::Bool(false)),
                 "nil" => literal(Literal::Nil),
                 name => Ok(Some(Operand::Call(function(name)?, words.fields()))),
             },
-            Some(Token::Sign("(")) => {
+            Some(ActionToken::Sign("(")) => {
                 self.deeper()?;
                 let pipeline = self.pipeline(words)?;
                 self.depth -= 1;

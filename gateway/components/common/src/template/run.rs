@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::{
-    parser::{Command, Node, Operand, Pipeline, Tree},
+    parser::{Command, Operand, Pipeline, TemplateNode, Tree},
     value::Datum,
 };
 
@@ -24,7 +24,7 @@ const ITERATIONS_MAX: usize = 1 << 20;
 /// # Errors
 /// Fails if a function rejects its arguments or a limit is exceeded.
 pub(super) fn run(tree: &Tree, data: Data<'_>) -> Result<String, String> {
-    let mut run = Run::new(tree, data);
+    let mut run = TemplateExecutor::new(tree, data);
     run.nodes(&tree.nodes, None)?;
     Ok(run.out)
 }
@@ -34,7 +34,7 @@ pub(super) fn run(tree: &Tree, data: Data<'_>) -> Result<String, String> {
 /// # Errors
 /// See [`run`].
 pub(super) fn run_on(tree: &Tree, value: &Datum) -> Result<String, String> {
-    let mut run = Run::new(tree, &[]);
+    let mut run = TemplateExecutor::new(tree, &[]);
     run.root = Some(value.clone());
     run.nodes(&tree.nodes, Some(value))?;
     Ok(run.out)
@@ -43,7 +43,7 @@ pub(super) fn run_on(tree: &Tree, value: &Datum) -> Result<String, String> {
 /// Name-value pairs. Most templates read only a few, so a map is built only on demand.
 type Data<'d> = &'d [(&'d str, Cow<'d, str>)];
 
-struct Run<'d> {
+struct TemplateExecutor<'d> {
     tree: &'d Tree,
     data: Data<'d>,
     /// The value of `$` in a called template.
@@ -59,13 +59,13 @@ type Dot<'p> = Option<&'p Datum>;
 
 /// How a list of nodes ended.
 #[derive(Clone, Copy, PartialEq)]
-enum Flow {
+enum LoopControl {
     Next,
     Break,
     Continue,
 }
 
-impl<'d> Run<'d> {
+impl<'d> TemplateExecutor<'d> {
     fn new(tree: &'d Tree, data: Data<'d>) -> Self {
         Self {
             tree,
@@ -79,29 +79,29 @@ impl<'d> Run<'d> {
     }
 }
 
-impl Run<'_> {
-    fn nodes(&mut self, nodes: &[Node], point: Dot<'_>) -> Result<Flow, String> {
+impl TemplateExecutor<'_> {
+    fn nodes(&mut self, nodes: &[TemplateNode], point: Dot<'_>) -> Result<LoopControl, String> {
         let known = self.variables.len();
         for node in nodes {
             let flow = self.node(node, point)?;
-            if flow != Flow::Next {
+            if flow != LoopControl::Next {
                 self.variables.truncate(known);
                 return Ok(flow);
             }
         }
         self.variables.truncate(known);
-        Ok(Flow::Next)
+        Ok(LoopControl::Next)
     }
 
-    fn node(&mut self, node: &Node, point: Dot<'_>) -> Result<Flow, String> {
+    fn node(&mut self, node: &TemplateNode, point: Dot<'_>) -> Result<LoopControl, String> {
         match node {
-            Node::Text(text) => self.print(text)?,
-            Node::Print(pipeline) => match self.pipeline(pipeline, point)? {
+            TemplateNode::Text(text) => self.print(text)?,
+            TemplateNode::Print(pipeline) => match self.pipeline(pipeline, point)? {
                 Datum::Text(text) => self.print(&text)?,
                 Datum::Missing => self.print("<no value>")?,
                 other => self.print(&other.shown())?,
             },
-            Node::Set(name, pipeline, is_new) => {
+            TemplateNode::Set(name, pipeline, is_new) => {
                 let value = self.pipeline(pipeline, point)?;
                 let mut known = self.variables.iter_mut().rev();
                 match known.find(|(found, _)| found == name) {
@@ -109,7 +109,7 @@ impl Run<'_> {
                     _ => self.variables.push((name.clone(), value)),
                 }
             }
-            Node::If(pipeline, body, otherwise) => {
+            TemplateNode::If(pipeline, body, otherwise) => {
                 let known = self.variables.len();
                 let value = self.condition(pipeline, point)?;
                 let chosen = if value.is_true() { body } else { otherwise };
@@ -117,7 +117,7 @@ impl Run<'_> {
                 self.variables.truncate(known);
                 return Ok(flow);
             }
-            Node::With(pipeline, body, otherwise) => {
+            TemplateNode::With(pipeline, body, otherwise) => {
                 let known = self.variables.len();
                 let value = self.condition(pipeline, point)?;
                 let flow = if value.is_true() {
@@ -128,7 +128,7 @@ impl Run<'_> {
                 self.variables.truncate(known);
                 return Ok(flow);
             }
-            Node::Range(names, pipeline, body, otherwise) => {
+            TemplateNode::Range(names, pipeline, body, otherwise) => {
                 let value = self.pipeline(pipeline, point)?;
                 let items: Vec<(Datum, Datum)> = match &value {
                     Datum::List(_) => {
@@ -156,22 +156,22 @@ impl Run<'_> {
                 }
                 self.range(names, items, body)?;
             }
-            Node::Template(name, pipeline) => {
+            TemplateNode::Template(name, pipeline) => {
                 let pipeline = pipeline.as_ref();
                 let value = pipeline.map(|pipeline| self.pipeline(pipeline, point));
                 self.template(name, value.transpose()?.unwrap_or(Datum::Missing))?;
             }
-            Node::Break => return Ok(Flow::Break),
-            Node::Continue => return Ok(Flow::Continue),
+            TemplateNode::Break => return Ok(LoopControl::Break),
+            TemplateNode::Continue => return Ok(LoopControl::Continue),
         }
-        Ok(Flow::Next)
+        Ok(LoopControl::Next)
     }
 
     fn range(
         &mut self,
         names: &[String],
         items: Vec<(Datum, Datum)>,
-        body: &[Node],
+        body: &[TemplateNode],
     ) -> Result<(), String> {
         for (index, item) in items {
             self.spend(1)?;
@@ -186,7 +186,7 @@ impl Run<'_> {
             }
             let flow = self.nodes(body, Some(&item))?;
             self.variables.truncate(known);
-            if flow == Flow::Break {
+            if flow == LoopControl::Break {
                 break;
             }
         }

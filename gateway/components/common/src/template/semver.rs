@@ -6,7 +6,7 @@ use super::value::Datum;
 
 /// A semantic version. Missing numbers are 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Version {
+pub struct SemanticVersion {
     numbers: [u64; 3],
     /// The pre-release part, which sorts before the release.
     before: String,
@@ -14,7 +14,7 @@ pub struct Version {
     original: String,
 }
 
-impl fmt::Display for Version {
+impl fmt::Display for SemanticVersion {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [major, minor, patch] = self.numbers;
         write!(formatter, "{major}.{minor}.{patch}")?;
@@ -27,14 +27,14 @@ impl fmt::Display for Version {
     }
 }
 
-impl Version {
+impl SemanticVersion {
     /// Parses a version such as `v1.2.3-rc.1+build`. Only the major number is required.
     ///
     /// # Errors
     /// Fails if the version is invalid.
     pub(super) fn new(text: &str) -> Result<Self, String> {
         match read(text) {
-            Some((Precision { is_exact: true, .. }, version)) => Ok(version),
+            Some((VersionPrecision { is_exact: true, .. }, version)) => Ok(version),
             _ => Err(format!("{text:?} is not a valid semantic version")),
         }
     }
@@ -77,14 +77,14 @@ fn order_parts(one: &str, two: &str) -> Ordering {
 }
 
 /// The precision of a parsed version.
-struct Precision {
+struct VersionPrecision {
     /// Count of numbers before the first missing or wildcard one.
     numbers: usize,
     /// Whether the version has no `x` or `*` wildcard.
     is_exact: bool,
 }
 
-fn read(text: &str) -> Option<(Precision, Version)> {
+fn read(text: &str) -> Option<(VersionPrecision, SemanticVersion)> {
     let plain = text.strip_prefix('v').unwrap_or(text);
     let (plain, metadata) = plain.split_once('+').unwrap_or((plain, ""));
     let (plain, before) = plain.split_once('-').unwrap_or((plain, ""));
@@ -97,7 +97,7 @@ fn read(text: &str) -> Option<(Precision, Version)> {
         return None;
     }
     let mut numbers = [0; 3];
-    let mut written = Precision {
+    let mut written = VersionPrecision {
         numbers: 0,
         is_exact: true,
     };
@@ -112,7 +112,7 @@ fn read(text: &str) -> Option<(Precision, Version)> {
             return None;
         }
     }
-    let version = Version {
+    let version = SemanticVersion {
         numbers,
         before: before.to_owned(),
         metadata: metadata.to_owned(),
@@ -125,9 +125,9 @@ fn read(text: &str) -> Option<(Precision, Version)> {
 const OPERATORS: [&str; 11] = ["!=", ">=", "=>", "<=", "=<", "~>", "=", ">", "<", "~", "^"];
 
 /// A constraint: an operator, a version and its precision.
-struct Constraint {
+struct VersionConstraint {
     operator: &'static str,
-    version: Version,
+    version: SemanticVersion,
     written: usize,
 }
 
@@ -135,7 +135,7 @@ struct Constraint {
 ///
 /// # Errors
 /// Fails if a constraint is invalid.
-pub(super) fn satisfies(demands: &str, version: &Version) -> Result<bool, String> {
+pub(super) fn satisfies(demands: &str, version: &SemanticVersion) -> Result<bool, String> {
     let mut is_met = false;
     for all in demands.split("||") {
         let all = parse_constraints(all).ok_or_else(|| format!("improper constraint: {all:?}"))?;
@@ -148,7 +148,7 @@ pub(super) fn satisfies(demands: &str, version: &Version) -> Result<bool, String
 }
 
 /// Parses constraints that must all hold, separated by commas or spaces. `1.2 - 2` is a range.
-fn parse_constraints(text: &str) -> Option<Vec<Constraint>> {
+fn parse_constraints(text: &str) -> Option<Vec<VersionConstraint>> {
     let spaced = text.replace(',', " ");
     let mut words: Vec<&str> = spaced.split_whitespace().collect();
     if words.is_empty() {
@@ -163,16 +163,16 @@ fn parse_constraints(text: &str) -> Option<Vec<Constraint>> {
         let rest = &word[operator.map_or(0, str::len)..];
         let version = if rest.is_empty() { words.next()? } else { rest };
         if operator.is_none() && words.next_if_eq(&"-").is_some() {
-            demands.push(Constraint::new(">=", version)?);
-            demands.push(Constraint::new("<=", words.next()?)?);
+            demands.push(VersionConstraint::new(">=", version)?);
+            demands.push(VersionConstraint::new("<=", words.next()?)?);
         } else {
-            demands.push(Constraint::new(operator.unwrap_or("="), version)?);
+            demands.push(VersionConstraint::new(operator.unwrap_or("="), version)?);
         }
     }
     Some(demands)
 }
 
-impl Constraint {
+impl VersionConstraint {
     fn new(operator: &'static str, version: &str) -> Option<Self> {
         let (written, version) = read(version)?;
         Some(Self {
@@ -182,7 +182,7 @@ impl Constraint {
         })
     }
 
-    fn is_met(&self, version: &Version) -> bool {
+    fn is_met(&self, version: &SemanticVersion) -> bool {
         let (order, written) = (version.order(&self.version), self.written);
         // Only the numbers that the constraint specifies are compared.
         let prefix = version.numbers[..written].cmp(&self.version.numbers[..written]);
@@ -236,7 +236,7 @@ mod tests {
             (">=1.0.0", "2.0.0-rc.1", false),
             (">=1.0.0-0", "2.0.0-rc.1", true),
         ] {
-            let version = Version::new(version).unwrap();
+            let version = SemanticVersion::new(version).unwrap();
             assert_eq!(
                 satisfies(demands, &version),
                 Ok(expected),
@@ -244,14 +244,14 @@ mod tests {
             );
         }
         let order = |one: &str, two: &str| {
-            Version::new(one)
+            SemanticVersion::new(one)
                 .unwrap()
-                .order(&Version::new(two).unwrap())
+                .order(&SemanticVersion::new(two).unwrap())
         };
         assert!(order("1.0.0-rc.2", "1.0.0-rc.10").is_lt() && order("1.0.0", "1.0.0-rc.1").is_gt());
         for bad in ["", "a", "1.x", "1.2.3.4", "1.2-"] {
-            assert!(Version::new(bad).is_err(), "{bad}");
+            assert!(SemanticVersion::new(bad).is_err(), "{bad}");
         }
-        assert!(satisfies(">=", &Version::new("1").unwrap()).is_err());
+        assert!(satisfies(">=", &SemanticVersion::new("1").unwrap()).is_err());
     }
 }

@@ -11,7 +11,7 @@ use std::{
 use jiff::{Zoned, tz::TimeZone};
 use syntax::go::{self, Argument};
 
-use super::semver::Version;
+use super::semver::SemanticVersion;
 use crate::time::Layout;
 
 /// Maximum nesting of lists and maps, which bounds recursion over values.
@@ -29,15 +29,15 @@ pub enum Datum {
     Long(i64),
     Float(f64),
     Text(String),
-    List(List),
-    Map(Map),
+    List(TemplateList),
+    Map(TemplateMap),
     Time(Box<Zoned>),
-    Version(Rc<Version>),
+    Version(Rc<SemanticVersion>),
 }
 
 /// An immutable list.
 #[derive(Clone, Debug, PartialEq)]
-pub struct List {
+pub struct TemplateList {
     items: Rc<[Datum]>,
     /// The Go type name.
     kind: &'static str,
@@ -47,7 +47,7 @@ pub struct List {
 /// A shared, mutable map. It is copied when stored inside another value, so that cycles are
 /// impossible.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Map(Rc<RefCell<Members>>);
+pub struct TemplateMap(Rc<RefCell<Members>>);
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Members {
@@ -69,14 +69,14 @@ impl Datum {
         if depth > DEPTH_MAX {
             Err(too_deep())
         } else {
-            Ok(Self::List(List { items, kind, depth }))
+            Ok(Self::List(TemplateList { items, kind, depth }))
         }
     }
 
     /// Creates a `[]string`.
     pub fn texts(texts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let items = texts.into_iter().map(|text| Self::Text(text.into()));
-        Self::List(List {
+        Self::List(TemplateList {
             items: items.collect(),
             kind: "[]string",
             depth: 1,
@@ -85,7 +85,7 @@ impl Datum {
 
     /// Creates an `[]int`.
     pub(super) fn ints(numbers: impl IntoIterator<Item = i64>) -> Self {
-        Self::List(List {
+        Self::List(TemplateList {
             items: numbers.into_iter().map(Self::Int).collect(),
             kind: "[]int",
             depth: 1,
@@ -97,7 +97,7 @@ impl Datum {
     /// # Errors
     /// Fails if the nesting is too deep.
     pub fn map(members: impl IntoIterator<Item = (String, Self)>) -> Result<Self, String> {
-        let map = Map(Rc::default());
+        let map = TemplateMap(Rc::default());
         for (name, value) in members {
             map.set(name, value)?;
         }
@@ -244,7 +244,7 @@ impl Datum {
     ///
     /// # Errors
     /// Fails for other types.
-    pub(super) fn members(&self) -> Result<&Map, String> {
+    pub(super) fn members(&self) -> Result<&TemplateMap, String> {
         match self {
             Self::Map(map) => Ok(map),
             other => other.expected("map[string]interface {}"),
@@ -324,7 +324,7 @@ fn too_deep() -> String {
     format!("lists and maps are nested more than {DEPTH_MAX} levels deep")
 }
 
-impl Map {
+impl TemplateMap {
     /// Returns the value for `name`.
     pub(super) fn get(&self, name: &str) -> Option<Datum> {
         self.0

@@ -1,7 +1,7 @@
 //! A snapshot of the watched Kubernetes objects.
 
 use common::kubernetes::{
-    labels::Labels,
+    labels::TargetLabelBuilder,
     pod::Pod,
     watch::{Objects, join},
 };
@@ -48,14 +48,14 @@ impl ClusterObjects {
     }
 
     /// Adds a node's metadata, if nodes are attached.
-    pub(super) fn attach_node(&self, labels: &mut Labels, name: Option<&str>) {
+    pub(super) fn attach_node(&self, labels: &mut TargetLabelBuilder, name: Option<&str>) {
         if let Some(node) = name.and_then(|name| self.node(name)) {
             labels.set_object("node", &node.metadata);
         }
     }
 
     /// Adds a namespace's metadata, if namespaces are attached.
-    pub(super) fn attach_namespace(&self, labels: &mut Labels, name: &str) {
+    pub(super) fn attach_namespace(&self, labels: &mut TargetLabelBuilder, name: &str) {
         let namespaces = self.namespaces.as_ref();
         if let Some(found) = namespaces.and_then(|all| all.get(&join("", name))) {
             labels.set_marks("namespace", &found.metadata);

@@ -22,19 +22,19 @@ const BYTES_MAX: usize = 64 << 20;
 /// The pending blocks of all stages.
 #[derive(Default)]
 pub(super) struct PendingBlocks {
-    stages: HashMap<usize, Stage>,
+    stages: HashMap<usize, StageBlocks>,
     tracked: HeldLines,
 }
 
 /// The pending blocks of one stage, by stream.
 #[derive(Default)]
-struct Stage {
-    blocks: HashMap<Arc<Labels>, Block>,
+struct StageBlocks {
+    blocks: HashMap<Arc<Labels>, PendingBlock>,
     /// A lower bound on the blocks' deadlines.
     soonest: Option<Instant>,
 }
 
-struct Block {
+struct PendingBlock {
     /// Labels, timestamp and extracted values of the joined line.
     head: LineHeader,
     text: String,
@@ -155,7 +155,7 @@ impl HeldLines {
 
 /// A running stage's view of its blocks.
 pub(super) struct Blocks<'u> {
-    stage: &'u mut Stage,
+    stage: &'u mut StageBlocks,
     tracked: &'u mut HeldLines,
     sets: Rc<LabelSets>,
 }
@@ -177,7 +177,7 @@ impl Blocks<'_> {
         match self.stage.blocks.get_mut(&line.labels) {
             Some(block) => block.head = head,
             None => {
-                let block = Block {
+                let block = PendingBlock {
                     head,
                     text: String::new(),
                     lines: 0,
@@ -262,7 +262,7 @@ impl Blocks<'_> {
         lines
     }
 
-    fn end_those(&mut self, ends: impl Fn(&Block) -> bool) -> Vec<Line> {
+    fn end_those(&mut self, ends: impl Fn(&PendingBlock) -> bool) -> Vec<Line> {
         let blocks = self.stage.blocks.iter();
         let ended = blocks.filter(|(_, block)| ends(block));
         let ended: Vec<_> = ended.map(|(labels, _)| labels.clone()).collect();

@@ -13,10 +13,10 @@ use hashbrown::HashTable;
 
 /// Interned label sets. Equal sets share one allocation.
 #[derive(Debug, Default)]
-pub(super) struct LabelSets(RefCell<Interner>);
+pub(super) struct LabelSets(RefCell<LabelSetInterner>);
 
 #[derive(Debug, Default)]
-struct Interner {
+struct LabelSetInterner {
     sets: HashSet<Arc<Labels>>,
     changes: HashTable<LabelChange>,
     hasher: RandomState,
@@ -76,7 +76,7 @@ impl LabelSets {
     }
 }
 
-impl Interner {
+impl LabelSetInterner {
     fn share(&mut self, labels: Labels) -> Arc<Labels> {
         if let Some(present) = self.sets.get(&labels) {
             return present.clone();

@@ -21,7 +21,7 @@ use common::{
 };
 
 /// The `loki.rules.kubernetes` component.
-pub type Component = Ruler<Loki>;
+pub type Component = Ruler<LokiRuler>;
 
 /// Arguments of `loki.rules.kubernetes`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -54,9 +54,9 @@ impl Arguments {
 }
 
 /// Loki's ruler.
-pub struct Loki;
+pub struct LokiRuler;
 
-impl Database for Loki {
+impl Database for LokiRuler {
     type Arguments = Arguments;
 
     const COUNTERS: [&'static str; 2] = ["loki_rules_events", "loki_rules_events_failed"];

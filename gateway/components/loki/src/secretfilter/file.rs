@@ -14,16 +14,16 @@ const EXTEND_DEPTH_MAX: usize = 2;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct File {
-    extend: Extend,
+struct GitleaksConfig {
+    extend: ExtendTable,
     rules: Vec<RuleTable>,
-    allowlist: Option<Allowlist>,
-    allowlists: Vec<Allowlist>,
+    allowlist: Option<AllowlistTable>,
+    allowlists: Vec<AllowlistTable>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Extend {
+struct ExtendTable {
     path: String,
     usedefault: bool,
     disabledrules: Vec<String>,
@@ -38,21 +38,21 @@ struct RuleTable {
     secretgroup: usize,
     entropy: f64,
     keywords: Vec<String>,
-    allowlist: Option<Allowlist>,
-    allowlists: Vec<Allowlist>,
-    required: Vec<Required>,
+    allowlist: Option<AllowlistTable>,
+    allowlists: Vec<AllowlistTable>,
+    required: Vec<RequiredRule>,
     skipreport: bool,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Required {
+struct RequiredRule {
     id: String,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Allowlist {
+struct AllowlistTable {
     targetrules: Vec<String>,
     condition: String,
     commits: Vec<String>,
@@ -81,7 +81,7 @@ fn read_at(path: &Path, depth: usize) -> Result<Rules, String> {
         format!("{name}: {}{}", line.unwrap_or_default(), error.message())
     };
     let table: Table = text.parse().map_err(failed)?;
-    let file: File = lowercase_keys(Value::Table(table))
+    let file: GitleaksConfig = lowercase_keys(Value::Table(table))
         .try_into()
         .map_err(failed)?;
     if file.extend.usedefault && !file.extend.path.is_empty() {
@@ -113,7 +113,7 @@ fn lowercase_keys(value: Value) -> Value {
     }
 }
 
-impl File {
+impl GitleaksConfig {
     /// Applies this file on top of `rules`. A rule with an existing ID modifies that rule.
     fn on(self, mut rules: Rules) -> Result<Rules, String> {
         let disabled = self.extend.disabledrules;
@@ -204,7 +204,7 @@ impl Rule {
     }
 }
 
-impl Allowlist {
+impl AllowlistTable {
     /// Converts the allowlist. Returns `None` if it only applies to paths or commits.
     fn exception(self) -> Result<Option<Exception>, String> {
         let needs_all = match self.condition.to_uppercase().as_str() {

@@ -19,12 +19,12 @@ pub(super) struct Encoder<'e> {
     /// The maximum number of streams per tenant; 0 is unlimited.
     max_streams: usize,
     bytes_max: usize,
-    tenants: BTreeMap<Tenant, Requests>,
+    tenants: BTreeMap<Tenant, RequestWriter>,
     made: EncodedBatch,
 }
 
 #[derive(Default)]
-struct Requests {
+struct RequestWriter {
     writer: Writer,
     streams: HashSet<String>,
 }

@@ -13,18 +13,18 @@ use prometheus_client::{
 pub(super) struct WriteMetrics {
     component_id: String,
     host: String,
-    sent_bytes: Family<Labels, Counter>,
-    sent_entries: Family<Labels, Counter>,
+    sent_bytes: Family<EndpointLabels, Counter>,
+    sent_entries: Family<EndpointLabels, Counter>,
     dropped_bytes: Family<DroppedLabels, Counter>,
     dropped_entries: Family<DroppedLabels, Counter>,
-    batch_retries: Family<Labels, Counter>,
-    request_size: Family<Labels, Histogram>,
+    batch_retries: Family<EndpointLabels, Counter>,
+    request_size: Family<EndpointLabels, Histogram>,
     request_duration: Family<StatusLabels, Histogram>,
-    latency: Family<Labels, Histogram>,
+    latency: Family<EndpointLabels, Histogram>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Labels {
+struct EndpointLabels {
     component_id: String,
     host: String,
     tenant: String,
@@ -152,8 +152,8 @@ impl WriteMetrics {
         self.dropped_bytes.get_or_create(&labels).inc_by(bytes);
     }
 
-    fn labels(&self, tenant: &Tenant) -> Labels {
-        Labels {
+    fn labels(&self, tenant: &Tenant) -> EndpointLabels {
+        EndpointLabels {
             component_id: self.component_id.clone(),
             host: self.host.clone(),
             tenant: tenant.to_string(),

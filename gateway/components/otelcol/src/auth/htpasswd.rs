@@ -38,7 +38,7 @@ pub(super) struct Password {
     written: Secret,
     /// Password hashes are slow by design and clients send their password with every request, so
     /// both outcomes are cached.
-    outcomes: Mutex<Outcomes>,
+    outcomes: Mutex<VerificationCache>,
     /// Held during a check. Concurrent requests with the same password then share one check, and
     /// one user's attempts take a single place in the queue for [`HASHING`].
     turn: Arc<tokio::sync::Mutex<()>>,
@@ -46,7 +46,7 @@ pub(super) struct Password {
 
 /// SHA-256 digests of the passwords that were checked.
 #[derive(Debug, Default)]
-struct Outcomes {
+struct VerificationCache {
     right: Option<[u8; 32]>,
     wrong: VecDeque<[u8; 32]>,
 }
@@ -113,7 +113,7 @@ impl Password {
         }
     }
 
-    fn outcomes(&self) -> MutexGuard<'_, Outcomes> {
+    fn outcomes(&self) -> MutexGuard<'_, VerificationCache> {
         self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -125,13 +125,14 @@ impl<A: Aggregate> Aggregation<A> {
 
     /// Aggregates and flushes until cancelled, then flushes once more.
     pub(super) async fn run(&self, stop: CancellationToken) -> Result<(), String> {
-        let work = |key, queue| Worker::run(self.shared.clone(), key, queue, stop.clone());
+        let work =
+            |key, queue| AggregationWorker::run(self.shared.clone(), key, queue, stop.clone());
         self.backlog.run(stop.clone(), work).await
     }
 }
 
 /// Aggregates the spans of one tenant.
-struct Worker<A: Aggregate> {
+struct AggregationWorker<A: Aggregate> {
     shared: Arc<SharedState<A>>,
     key: QueueKey,
     queue: wal::Queue,
@@ -144,7 +145,7 @@ struct Worker<A: Aggregate> {
     unacked_bytes: u64,
 }
 
-impl<A: Aggregate> Worker<A> {
+impl<A: Aggregate> AggregationWorker<A> {
     async fn run(
         shared: Arc<SharedState<A>>,
         key: QueueKey,

@@ -40,19 +40,19 @@ use super::{
 pub struct Arguments {
     /// Defines a metric that counts spans.
     #[block]
-    spans: Vec<Count<SPANS>>,
+    spans: Vec<CountBlock<SPANS>>,
     /// Defines a metric that counts span events.
     #[block]
-    spanevents: Vec<Count<SPAN_EVENTS>>,
+    spanevents: Vec<CountBlock<SPAN_EVENTS>>,
     /// Defines a metric that counts metrics.
     #[block]
-    metrics: Vec<Count<METRICS>>,
+    metrics: Vec<CountBlock<METRICS>>,
     /// Defines a metric that counts data points.
     #[block]
-    datapoints: Vec<Count<DATA_POINTS>>,
+    datapoints: Vec<CountBlock<DATA_POINTS>>,
     /// Defines a metric that counts log records.
     #[block]
-    logs: Vec<Count<LOGS>>,
+    logs: Vec<CountBlock<LOGS>>,
     /// Where to send the metrics.
     #[block]
     output: Output,
@@ -64,7 +64,7 @@ pub struct Arguments {
 /// Defines a count metric.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Count<const LEVEL: usize> {
+pub struct CountBlock<const LEVEL: usize> {
     /// Metric name. Defaults to the name of the item type's default metric.
     #[attr(default)]
     name: String,
@@ -78,13 +78,13 @@ pub struct Count<const LEVEL: usize> {
     /// An attribute to group the counts by. Items are not counted if the attribute is missing from
     /// the item, its scope and its resource.
     #[block]
-    attributes: Vec<Attribute>,
+    attributes: Vec<AttributeBlock>,
 }
 
 /// An attribute to group by.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Attribute {
+pub struct AttributeBlock {
     /// Attribute key.
     #[attr]
     key: String,
@@ -94,7 +94,7 @@ pub struct Attribute {
     default_value: Option<Value>,
 }
 
-impl Attribute {
+impl AttributeBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         self.default_value
             .as_ref()
@@ -120,7 +120,7 @@ impl Attribute {
     }
 }
 
-impl<const LEVEL: usize> Count<LEVEL> {
+impl<const LEVEL: usize> CountBlock<LEVEL> {
     const LEVEL: Level = Level::ALL[LEVEL];
 
     fn check(&self) -> Result<(), Invalid> {
@@ -156,7 +156,7 @@ impl<const LEVEL: usize> Count<LEVEL> {
             unit: String::new(),
             measure: self.measure()?,
             kind: Kind::Count,
-            attributes: self.attributes.iter().map(Attribute::build).collect(),
+            attributes: self.attributes.iter().map(AttributeBlock::build).collect(),
             resource: Vec::new(),
         })
     }
@@ -181,14 +181,14 @@ pub type Component = measured::Component<Arguments>;
 impl MeasuredArguments for Arguments {
     fn settings(&self, signal: Signal, _: &Instance) -> Result<Settings, Vec<StatementError>> {
         let definitions = match signal {
-            Signal::Logs => Count::definitions(&self.logs)?,
+            Signal::Logs => CountBlock::definitions(&self.logs)?,
             Signal::Metrics => {
-                let metrics = Count::definitions(&self.metrics)?;
-                [metrics, Count::definitions(&self.datapoints)?].concat()
+                let metrics = CountBlock::definitions(&self.metrics)?;
+                [metrics, CountBlock::definitions(&self.datapoints)?].concat()
             }
             Signal::Traces => {
-                let spans = Count::definitions(&self.spans)?;
-                [spans, Count::definitions(&self.spanevents)?].concat()
+                let spans = CountBlock::definitions(&self.spans)?;
+                [spans, CountBlock::definitions(&self.spanevents)?].concat()
             }
         };
         Ok(Settings {
@@ -266,7 +266,7 @@ mod tests {
             ("false", true),
         ] {
             let text = format!("key = \"a\"\ndefault_value = {value}");
-            let attribute: Attribute = decode(&text).unwrap();
+            let attribute: AttributeBlock = decode(&text).unwrap();
             assert_eq!(attribute.build().default.is_some(), counts, "{value}");
         }
     }

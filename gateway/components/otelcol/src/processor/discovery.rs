@@ -42,11 +42,11 @@ pub struct Arguments {
     targets: Vec<Target>,
     /// How to set attributes: `insert` adds only missing ones, `update` changes only existing ones,
     /// and `upsert` does both.
-    #[attr(default = Operation::Upsert)]
-    operation_type: Operation,
+    #[attr(default = AttributeOperation::Upsert)]
+    operation_type: AttributeOperation,
     /// Sources of the sender's IP address, in order of priority.
     #[attr(default = ["ip", "net.host.ip", "k8s.pod.ip", "hostname", "connection"])]
-    pod_associations: Vec<Association>,
+    pod_associations: Vec<PodAssociation>,
     /// Where to send the traces.
     #[block]
     output: Output,
@@ -54,7 +54,7 @@ pub struct Arguments {
 
 /// How an attribute is set.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub enum AttributeOperation {
     /// Add it if it is missing.
     #[keyword("insert")]
     Insert,
@@ -68,7 +68,7 @@ pub enum Operation {
 
 /// A source of the sender's IP address.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Association {
+pub enum PodAssociation {
     /// The `ip` attribute.
     #[keyword("ip")]
     Ip,
@@ -95,9 +95,9 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.discovery` component.
-pub type Component = Processing<Labels>;
+pub type Component = Processing<LabelsByHost>;
 
-impl Processor for Labels {
+impl Processor for LabelsByHost {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -136,13 +136,13 @@ impl Processor for Labels {
 
 /// Target labels by host.
 #[derive(Debug)]
-pub struct Labels {
+pub struct LabelsByHost {
     targets: HashMap<String, Target>,
-    operation: Operation,
-    associations: Vec<Association>,
+    operation: AttributeOperation,
+    associations: Vec<PodAssociation>,
 }
 
-impl Labels {
+impl LabelsByHost {
     fn of(arguments: &Arguments, component: &str) -> Self {
         let mut targets = HashMap::new();
         for target in &arguments.targets {
@@ -176,9 +176,9 @@ impl Labels {
                 for (name, value) in labels {
                     let is_there = list.get(name).is_some();
                     if match self.operation {
-                        Operation::Insert => !is_there,
-                        Operation::Update => is_there,
-                        Operation::Upsert => true,
+                        AttributeOperation::Insert => !is_there,
+                        AttributeOperation::Update => is_there,
+                        AttributeOperation::Upsert => true,
                     } {
                         list.set(name, value.into());
                     }
@@ -194,13 +194,15 @@ impl Labels {
         };
         self.associations.iter().find_map(|association| {
             let found = match association {
-                Association::Ip => text("ip"),
-                Association::NetHostIp => text("net.host.ip"),
-                Association::PodIp => text("k8s.pod.ip"),
-                Association::Hostname => {
+                PodAssociation::Ip => text("ip"),
+                PodAssociation::NetHostIp => text("net.host.ip"),
+                PodAssociation::PodIp => text("k8s.pod.ip"),
+                PodAssociation::Hostname => {
                     text("host.name").filter(|name| name.parse::<IpAddr>().is_ok())
                 }
-                Association::Connection => client.map(|client| client.to_canonical().to_string()),
+                PodAssociation::Connection => {
+                    client.map(|client| client.to_canonical().to_string())
+                }
             };
             found.map(|found| canonical(&found))
         })
@@ -262,7 +264,7 @@ mod tests {
         };
         let body = request.encode_to_vec();
         let client = client.map(|client| client.parse().unwrap());
-        let labelled = Labels::of(&arguments, "x")
+        let labelled = LabelsByHost::of(&arguments, "x")
             .add(&body, client)
             .unwrap_or(body);
         let labelled = ExportTraceServiceRequest::decode(&*labelled).unwrap();

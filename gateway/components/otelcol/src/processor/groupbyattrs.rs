@@ -59,15 +59,15 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.groupbyattrs` component.
-pub type Component = Processing<Grouper>;
+pub type Component = Processing<AttributeGrouper>;
 
 /// The attribute keys to group by.
 #[derive(Debug)]
-pub struct Grouper {
+pub struct AttributeGrouper {
     keys: Vec<String>,
 }
 
-impl Processor for Grouper {
+impl Processor for AttributeGrouper {
     type Arguments = Arguments;
     type Exports = Exports;
 

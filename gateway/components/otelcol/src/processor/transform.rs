@@ -170,15 +170,15 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.transform` component.
-pub type Component = Processing<Transformer>;
+pub type Component = Processing<TransformProcessor>;
 
 /// Holds the program in an `Arc`, because large requests are transformed on a blocking thread.
 #[derive(Debug)]
-pub struct Transformer {
-    program: Arc<Program>,
+pub struct TransformProcessor {
+    program: Arc<TransformProgram>,
 }
 
-impl Processor for Transformer {
+impl Processor for TransformProcessor {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -189,7 +189,8 @@ impl Processor for Transformer {
     }
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let program = Program::new(&arguments, ctx.id()).map_err(|wrong| sentence(&wrong))?;
+        let program =
+            TransformProgram::new(&arguments, ctx.id()).map_err(|wrong| sentence(&wrong))?;
         Ok(Self {
             program: Arc::new(program),
         })
@@ -230,13 +231,13 @@ impl Processor for Transformer {
 
 /// The compiled statements of a component.
 #[derive(Debug)]
-struct Program {
+struct TransformProgram {
     component: String,
     groups: Vec<(Signal, Statements)>,
     failures: RateLimitedLog,
 }
 
-impl Program {
+impl TransformProgram {
     fn new(arguments: &Arguments, component: &str) -> Result<Self, Vec<StatementError>> {
         let mode = arguments.error_mode;
         let mut groups = Vec::new();

@@ -109,7 +109,7 @@ impl HttpReceiver for Arguments {
     }
 
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
-        Agent {
+        DatadogHandler {
             ingest,
             trace_ids: Arc::new(TraceIds::new(self.trace_id_cache_size)),
             decode_json_message: self.decode_json_message,
@@ -119,7 +119,7 @@ impl HttpReceiver for Arguments {
 }
 
 /// Acts as a Datadog agent towards tracers, and as the Datadog API towards agents.
-struct Agent {
+struct DatadogHandler {
     ingest: HttpIngest,
     trace_ids: Arc<TraceIds>,
     decode_json_message: bool,
@@ -128,14 +128,14 @@ struct Agent {
 
 /// The type of data at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum PayloadKind {
     Traces(datadog::Traces),
     Metrics(datadog::Metrics),
     Logs,
 }
 
 /// The telemetry paths, each with its data type and its success response.
-const PATHS: [(&str, Kind, StatusCode, &str); 13] = {
+const PATHS: [(&str, PayloadKind, StatusCode, &str); 13] = {
     use datadog::{
         Metrics::{Checks, Series1, Series2Proto, Series3, Sketches},
         Traces::{Agent, Dictionary, Lists, Payload},
@@ -143,50 +143,65 @@ const PATHS: [(&str, Kind, StatusCode, &str); 13] = {
     const OK: StatusCode = StatusCode::OK;
     const ACCEPTED: StatusCode = StatusCode::ACCEPTED;
     [
-        ("/v0.3/traces", Kind::Traces(Lists), OK, "OK"),
-        ("/v0.4/traces", Kind::Traces(Lists), OK, "{}"),
-        ("/v0.5/traces", Kind::Traces(Dictionary), OK, "{}"),
-        ("/v0.7/traces", Kind::Traces(Payload), OK, "{}"),
-        ("/api/v0.2/traces", Kind::Traces(Agent), OK, "OK"),
+        ("/v0.3/traces", PayloadKind::Traces(Lists), OK, "OK"),
+        ("/v0.4/traces", PayloadKind::Traces(Lists), OK, "{}"),
+        ("/v0.5/traces", PayloadKind::Traces(Dictionary), OK, "{}"),
+        ("/v0.7/traces", PayloadKind::Traces(Payload), OK, "{}"),
+        (
+            "/api/v0.2/traces",
+            PayloadKind::Traces(DatadogHandler),
+            OK,
+            "OK",
+        ),
         (
             "/api/v1/series",
-            Kind::Metrics(Series1),
+            PayloadKind::Metrics(Series1),
             ACCEPTED,
             r#"{"status":"ok"}"#,
         ),
         (
             "/api/v2/series",
-            Kind::Metrics(Series2Proto),
+            PayloadKind::Metrics(Series2Proto),
             ACCEPTED,
             r#"{"errors":[]}"#,
         ),
         (
             "/api/intake/metrics/v3/series",
-            Kind::Metrics(Series3),
+            PayloadKind::Metrics(Series3),
             ACCEPTED,
             r#"{"errors":[]}"#,
         ),
         // The beta path of the same format.
         (
             "/api/intake/metrics/v3beta/series",
-            Kind::Metrics(Series3),
+            PayloadKind::Metrics(Series3),
             ACCEPTED,
             r#"{"errors":[]}"#,
         ),
         (
             "/api/v1/check_run",
-            Kind::Metrics(Checks),
+            PayloadKind::Metrics(Checks),
             ACCEPTED,
             r#"{"status":"ok"}"#,
         ),
-        ("/api/v1/sketches", Kind::Metrics(Sketches), ACCEPTED, "OK"),
         (
-            "/api/beta/sketches",
-            Kind::Metrics(Sketches),
+            "/api/v1/sketches",
+            PayloadKind::Metrics(Sketches),
             ACCEPTED,
             "OK",
         ),
-        ("/api/v2/logs", Kind::Logs, ACCEPTED, r#"{"errors":[]}"#),
+        (
+            "/api/beta/sketches",
+            PayloadKind::Metrics(Sketches),
+            ACCEPTED,
+            "OK",
+        ),
+        (
+            "/api/v2/logs",
+            PayloadKind::Logs,
+            ACCEPTED,
+            r#"{"errors":[]}"#,
+        ),
     ]
 };
 
@@ -201,7 +216,7 @@ const OTHERS: [&str; 7] = [
     "/telemetry/proxy/api/v2/apmtelemetry",
 ];
 
-impl Kind {
+impl PayloadKind {
     fn signal(self) -> Signal {
         match self {
             Self::Traces(_) => Signal::Traces,
@@ -211,7 +226,7 @@ impl Kind {
     }
 }
 
-impl RouteHandler for Agent {
+impl RouteHandler for DatadogHandler {
     fn ingest(&self) -> &HttpIngest {
         &self.ingest
     }
@@ -260,10 +275,11 @@ impl RouteHandler for Agent {
     }
 }
 
-impl Agent {
+impl DatadogHandler {
     /// Returns the `/info` document, from which tracers learn the supported endpoints.
     fn info(&self) -> String {
-        let is_open = |kind: Kind| !self.ingest.admission.outputs.of(kind.signal()).is_empty();
+        let is_open =
+            |kind: PayloadKind| !self.ingest.admission.outputs.of(kind.signal()).is_empty();
         let paths = PATHS.iter().filter(|(_, kind, ..)| is_open(*kind));
         let paths: Vec<&str> = paths.map(|(path, ..)| *path).collect();
         let info = json!({
@@ -278,15 +294,15 @@ impl Agent {
     }
 
     /// Returns the translator for a request.
-    fn form(&self, kind: Kind, head: &Parts) -> Form {
+    fn form(&self, kind: PayloadKind, head: &Parts) -> Form {
         match kind {
-            Kind::Traces(format) => {
+            PayloadKind::Traces(format) => {
                 let (tracer, trace_ids) = (tracer(head), self.trace_ids.clone());
                 Form::all_or_nothing(move |body, budget| {
                     datadog::traces(format, body, &tracer, &trace_ids, budget)
                 })
             }
-            Kind::Metrics(format) => {
+            PayloadKind::Metrics(format) => {
                 let is_json = content_type(&head.headers).as_deref() == Some("application/json");
                 let format = match format {
                     datadog::Metrics::Series2Proto if is_json => datadog::Metrics::Series2Json,
@@ -296,7 +312,7 @@ impl Agent {
                     datadog::metrics(format, body, clock::nanoseconds(), budget)
                 })
             }
-            Kind::Logs => {
+            PayloadKind::Logs => {
                 let decode_json_message = self.decode_json_message;
                 Form::all_or_nothing(move |body, budget| {
                     let options = LogOptions {

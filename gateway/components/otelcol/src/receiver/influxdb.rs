@@ -79,14 +79,14 @@ impl HttpReceiver for Arguments {
     }
 
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
-        Database(ingest)
+        InfluxWriteHandler(ingest)
     }
 }
 
 /// The subset of the InfluxDB API that writing clients need.
-struct Database(HttpIngest);
+struct InfluxWriteHandler(HttpIngest);
 
-impl RouteHandler for Database {
+impl RouteHandler for InfluxWriteHandler {
     fn ingest(&self) -> &HttpIngest {
         &self.0
     }
@@ -100,7 +100,7 @@ impl RouteHandler for Database {
     }
 }
 
-impl Database {
+impl InfluxWriteHandler {
     async fn write(&self, head: &Parts, body: Incoming) -> Result<Answer, Box<Answer>> {
         match head.uri.path() {
             "/ping" => return Ok(plain(StatusCode::NO_CONTENT, "")),

@@ -92,8 +92,8 @@ impl Listener {
         socket: &engine::net::Listener,
         stop: &tokio_util::sync::CancellationToken,
     ) {
-        let datagrams = Packets {
-            records: Records::new(self.clone(), Map::new()),
+        let datagrams = DatagramLineReader {
+            records: PendingRecords::new(self.clone(), Map::new()),
             here: socket.local_address(),
             known: None,
         };
@@ -129,17 +129,17 @@ async fn host_name(address: IpAddr) -> String {
 }
 
 impl Service for Listener {
-    type Reader = Connection;
+    type Reader = LineConnection;
 
     fn way(&self) -> &Way {
         &self.way
     }
 
-    async fn connection(self: &Arc<Self>, ends: [Option<SocketAddr>; 2]) -> Connection {
+    async fn connection(self: &Arc<Self>, ends: [Option<SocketAddr>; 2]) -> LineConnection {
         let attributes = self.attributes(ends).await;
-        Connection {
-            bytes: Bytes::new(&self.settings),
-            records: Records::new(self.clone(), attributes),
+        LineConnection {
+            bytes: ReceiveBuffer::new(&self.settings),
+            records: PendingRecords::new(self.clone(), attributes),
         }
     }
 
@@ -149,7 +149,7 @@ impl Service for Listener {
 }
 
 /// Received bytes that have not been split into entries yet.
-enum Bytes {
+enum ReceiveBuffer {
     Syslog(Frames),
     Text {
         buffer: Vec<u8>,
@@ -160,7 +160,7 @@ enum Bytes {
     },
 }
 
-impl Bytes {
+impl ReceiveBuffer {
     fn new(settings: &Settings) -> Self {
         match settings.framing {
             Some(framing) => Self::Syslog(Frames::new(framing)),
@@ -243,14 +243,14 @@ impl Bytes {
 }
 
 /// Entries that have been read but not forwarded yet.
-struct Records {
+struct PendingRecords {
     listener: Arc<Listener>,
     /// The attributes that all entries get.
     attributes: Map<String, Value>,
     state: State,
 }
 
-impl Records {
+impl PendingRecords {
     fn new(listener: Arc<Listener>, attributes: Map<String, Value>) -> Self {
         Self {
             listener,
@@ -281,24 +281,24 @@ impl Records {
 }
 
 /// Reads lines from one connection.
-pub(super) struct Connection {
-    bytes: Bytes,
-    records: Records,
+pub(super) struct LineConnection {
+    bytes: ReceiveBuffer,
+    records: PendingRecords,
 }
 
-impl Reader for Connection {
+impl Reader for LineConnection {
     fn buffer(&mut self) -> &mut Vec<u8> {
         self.bytes.buffer()
     }
 
     fn may_go_on(&self) -> bool {
-        matches!(&self.bytes, Bytes::Syslog(frames) if frames.may_go_on())
+        matches!(&self.bytes, ReceiveBuffer::Syslog(frames) if frames.may_go_on())
     }
 
     fn read(&mut self, has_more: bool, is_over: bool) {
         let listener = &self.records.listener;
         let pieces = self.bytes.pieces(&listener.settings, has_more, is_over);
-        if let Bytes::Syslog(frames) = &mut self.bytes
+        if let ReceiveBuffer::Syslog(frames) = &mut self.bytes
             && let Some(bytes_max) = frames.take_cut()
         {
             let component = &listener.component;
@@ -315,14 +315,14 @@ impl Reader for Connection {
 }
 
 /// Reads lines from datagrams.
-struct Packets {
-    records: Records,
+struct DatagramLineReader {
+    records: PendingRecords,
     here: Option<SocketAddr>,
     /// The last sender, cached because the next datagram usually has the same one.
     known: Option<SocketAddr>,
 }
 
-impl Datagrams for Packets {
+impl Datagrams for DatagramLineReader {
     fn bytes_max(&self) -> usize {
         DATAGRAM_BYTES
     }
@@ -338,7 +338,7 @@ impl Datagrams for Packets {
             self.records.attributes = listener.attributes([Some(peer), self.here]).await;
             self.known = Some(from);
         }
-        let mut bytes = Bytes::new(&listener.settings);
+        let mut bytes = ReceiveBuffer::new(&listener.settings);
         bytes.buffer().extend_from_slice(datagram);
         self.records
             .add(bytes.pieces(&listener.settings, false, true));

@@ -65,14 +65,14 @@ pub struct Arguments {
     health_path: String,
     /// Whether each line sent to `raw_path` is an event (`line`), or the whole body is one
     /// (`none`).
-    #[attr(default = Splitting::Line)]
-    splitting: Splitting,
+    #[attr(default = SplitStrategy::Line)]
+    splitting: SplitStrategy,
     /// Whether to keep the client's token in the resource attribute `com.splunk.hec.access_token`.
     #[attr(default = false)]
     access_token_passthrough: bool,
     /// The resource attributes that HEC metadata is mapped to.
     #[block(default)]
-    hec_metadata_to_otel_attrs: Names,
+    hec_metadata_to_otel_attrs: HecAttributeNames,
     #[squash]
     settings: HttpSettings,
     /// Where to send the events.
@@ -85,7 +85,7 @@ pub struct Arguments {
 
 /// How a raw body is split into events.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Splitting {
+pub enum SplitStrategy {
     /// Each line is an event.
     #[keyword("line")]
     Line,
@@ -96,7 +96,7 @@ pub enum Splitting {
 
 /// The resource attributes that HEC metadata is mapped to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Names {
+pub struct HecAttributeNames {
     /// The attribute for the source.
     #[attr(default = "com.splunk.source")]
     source: String,
@@ -111,7 +111,7 @@ pub struct Names {
     host: String,
 }
 
-impl Default for Names {
+impl Default for HecAttributeNames {
     fn default() -> Self {
         Self {
             source: "com.splunk.source".to_owned(),
@@ -155,7 +155,7 @@ impl HttpReceiver for Arguments {
     }
 
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
-        Collector {
+        HecHandler {
             ingest,
             arguments: self,
         }
@@ -163,7 +163,7 @@ impl HttpReceiver for Arguments {
 }
 
 /// Handles HEC requests.
-struct Collector {
+struct HecHandler {
     ingest: HttpIngest,
     arguments: Arguments,
 }
@@ -171,7 +171,7 @@ struct Collector {
 /// The parse failure of a request, kept for the error response.
 type ParseFailure = Arc<OnceLock<HecError>>;
 
-impl RouteHandler for Collector {
+impl RouteHandler for HecHandler {
     fn ingest(&self) -> &HttpIngest {
         &self.ingest
     }
@@ -239,7 +239,7 @@ impl RouteHandler for Collector {
     }
 }
 
-impl Collector {
+impl HecHandler {
     fn check_output(&self, signal: Signal) -> Result<(), Box<Answer>> {
         match self.ingest.admission.refuse_unrouted(signal) {
             Some(reason) => Err(Box::new(hec_response(
@@ -318,7 +318,7 @@ impl Collector {
         let time = time.transpose()?;
         let names = ["host", "source", "sourcetype", "index"];
         let origin = names.map(|name| get(name).unwrap_or_default());
-        let by_line = self.arguments.splitting == Splitting::Line;
+        let by_line = self.arguments.splitting == SplitStrategy::Line;
         Ok(Form::all_or_nothing(move |body, budget| {
             let origin = (origin.clone(), time);
             let body = splunk::raw(body, by_line, origin, &options, budget);

@@ -27,22 +27,22 @@ const DEPTH_MAX: usize = 64;
 /// A top-level bucket.
 #[derive(Debug)]
 pub(super) struct Bucket {
-    pages: Pages,
-    root: Page,
+    pages: PageReader,
+    root: BoltPage,
 }
 
 #[derive(Debug)]
-struct Pages {
+struct PageReader {
     file: File,
     page_bytes: u64,
 }
 
 /// A branch or leaf page.
 #[derive(Clone, Debug)]
-struct Page(Vec<u8>);
+struct BoltPage(Vec<u8>);
 
 /// The contents of a meta page.
-struct Meta {
+struct BoltMeta {
     page_bytes: u64,
     root: u64,
     transaction: u64,
@@ -55,11 +55,11 @@ impl Bucket {
     /// Fails if the file is unreadable or corrupt.
     pub(super) fn open(file: File, name: &str) -> io::Result<Option<Self>> {
         let metas = PAGE_BYTES.into_iter().flat_map(|bytes| [0, bytes]);
-        let metas = metas.filter_map(|at| Meta::read(&file, at));
+        let metas = metas.filter_map(|at| BoltMeta::read(&file, at));
         let Some(meta) = metas.max_by_key(|meta| meta.transaction) else {
             return Err(corrupt("no valid meta page"));
         };
-        let pages = Pages {
+        let pages = PageReader {
             file,
             page_bytes: meta.page_bytes,
         };
@@ -72,7 +72,7 @@ impl Bucket {
         }
         let root = match (long(&bucket, 0)?, bucket.get(HEADER_BYTES..)) {
             // Small buckets are stored inline, with root page 0.
-            (0, Some(page)) => Page(page.to_vec()),
+            (0, Some(page)) => BoltPage(page.to_vec()),
             (root, _) => pages.read(root)?,
         };
         Ok(Some(Self { pages, root }))
@@ -88,8 +88,8 @@ impl Bucket {
     }
 }
 
-impl Pages {
-    fn read(&self, number: u64) -> io::Result<Page> {
+impl PageReader {
+    fn read(&self, number: u64) -> io::Result<BoltPage> {
         let at = number.saturating_mul(self.page_bytes);
         let mut header = [0; HEADER_BYTES];
         self.file.read_exact_at(&mut header, at)?;
@@ -100,11 +100,11 @@ impl Pages {
         }
         let mut page = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
         self.file.read_exact_at(&mut page, at)?;
-        Ok(Page(page))
+        Ok(BoltPage(page))
     }
 
     /// Searches the subtree at `page` and returns the entry's flags and value.
-    fn find(&self, mut page: Page, key: &[u8]) -> io::Result<Option<(u32, Vec<u8>)>> {
+    fn find(&self, mut page: BoltPage, key: &[u8]) -> io::Result<Option<(u32, Vec<u8>)>> {
         for _ in 0..DEPTH_MAX {
             let kind = page.kind()?;
             let place = page.place(key, kind)?;
@@ -118,7 +118,7 @@ impl Pages {
     }
 }
 
-impl Page {
+impl BoltPage {
     fn kind(&self) -> io::Result<u16> {
         let bytes = self.0.get(8..10).and_then(|bytes| bytes.try_into().ok());
         match bytes.map(u16::from_le_bytes) {
@@ -172,7 +172,7 @@ impl Page {
     }
 }
 
-impl Meta {
+impl BoltMeta {
     /// Reads the meta page at offset `at`, if it is valid.
     fn read(file: &File, at: u64) -> Option<Self> {
         let mut page = [0; HEADER_BYTES + 64];

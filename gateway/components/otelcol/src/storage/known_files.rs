@@ -19,27 +19,27 @@ struct KnownFile {
 
 /// The protobuf format of newer Collectors.
 #[derive(Clone, PartialEq, Message)]
-struct List {
+struct KnownFileList {
     #[prost(message, repeated, tag = "1")]
-    files: Vec<Entry>,
+    files: Vec<KnownFileEntry>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Entry {
+struct KnownFileEntry {
     #[prost(message, tag = "1")]
-    fingerprint: Option<Fingerprint>,
+    fingerprint: Option<FileFingerprint>,
     #[prost(int64, tag = "2")]
     offset: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Fingerprint {
+struct FileFingerprint {
     #[prost(bytes = "vec", tag = "1")]
     first: Vec<u8>,
 }
 
-impl From<Entry> for KnownFile {
-    fn from(entry: Entry) -> Self {
+impl From<KnownFileEntry> for KnownFile {
+    fn from(entry: KnownFileEntry) -> Self {
         Self {
             first: entry.fingerprint.unwrap_or_default().first,
             offset: entry.offset.try_into().unwrap_or_default(),
@@ -79,7 +79,7 @@ impl KnownFiles {
         let bucket = Bucket::open(File::open(path)?, BUCKET)?;
         match bucket.map(|bucket| bucket.get(KEY)).transpose()?.flatten() {
             Some(list) if list.first().is_some_and(u8::is_ascii_digit) => of_json(&list),
-            Some(list) => Ok(List::decode(&*list)
+            Some(list) => Ok(KnownFileList::decode(&*list)
                 .map_err(io::Error::other)?
                 .files
                 .into_iter()

@@ -16,7 +16,7 @@ const FOLDER: &str = "remotecfg";
 const SEED: &str = "corten_seed.json";
 
 #[derive(Serialize, Deserialize)]
-struct Seed {
+struct InstanceSeed {
     #[serde(rename = "UID")]
     id: String,
     created_at: String,
@@ -30,12 +30,12 @@ struct Seed {
 pub(super) fn identifier(storage: &Path) -> Result<String, String> {
     let path = storage.join(SEED);
     if let Ok(text) = fs::read(&path)
-        && let Ok(seed) = serde_json::from_slice::<Seed>(&text)
+        && let Ok(seed) = serde_json::from_slice::<InstanceSeed>(&text)
         && !seed.id.is_empty()
     {
         return Ok(seed.id);
     }
-    let seed = Seed {
+    let seed = InstanceSeed {
         id: random_identifier(),
         created_at: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),

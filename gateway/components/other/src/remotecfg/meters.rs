@@ -17,15 +17,15 @@ const BOUNDS: [f64; 11] = [
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Sum {
+struct HashLabels {
     hash: String,
 }
 
 /// The metrics. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Meters {
-    hash: Family<Sum, Gauge>,
-    received: Family<Sum, Gauge>,
+    hash: Family<HashLabels, Gauge>,
+    received: Family<HashLabels, Gauge>,
     successful: Gauge,
     not_modified: Gauge,
     succeeded_at: Gauge,
@@ -123,10 +123,10 @@ impl Meters {
 }
 
 /// Exposes this hash as the family's only series.
-fn only(family: &Family<Sum, Gauge>, hash: &str) {
+fn only(family: &Family<HashLabels, Gauge>, hash: &str) {
     family.clear();
     let hash = hash.to_owned();
-    family.get_or_create(&Sum { hash }).set(1);
+    family.get_or_create(&HashLabels { hash }).set(1);
 }
 
 impl fmt::Debug for Meters {

@@ -12,10 +12,10 @@ use super::rules::RuleList;
 
 /// Conditions on the labels of an object.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Selection(Vec<Condition>);
+pub(super) struct Selection(Vec<LabelCondition>);
 
 #[derive(Clone, Debug, PartialEq)]
-struct Condition {
+struct LabelCondition {
     label: String,
     /// Pattern for the value. `None` matches any value.
     value: Option<Pattern>,
@@ -56,7 +56,7 @@ impl Selection {
                 ..Settings::default()
             })?;
             let value = values.map(|values| Pattern::new(&values)).transpose();
-            conditions.push(Condition {
+            conditions.push(LabelCondition {
                 label: label.to_owned(),
                 value: value.map_err(|why| format!("selector: {why}"))?,
                 is_wanted,

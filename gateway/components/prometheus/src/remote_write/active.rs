@@ -19,16 +19,16 @@ const WINDOW: Duration = Duration::from_secs(600);
 #[derive(Debug)]
 pub(super) struct ActiveSeries {
     /// The current window and the previous one.
-    windows: [Sketch; 2],
+    windows: [CardinalitySketch; 2],
     since: Mutex<Instant>,
 }
 
 #[derive(Debug)]
-struct Sketch(Box<[AtomicU8]>);
+struct CardinalitySketch(Box<[AtomicU8]>);
 
 impl ActiveSeries {
     pub(super) fn new() -> Self {
-        let sketch = || Sketch((0..REGISTERS).map(|_| AtomicU8::new(0)).collect());
+        let sketch = || CardinalitySketch((0..REGISTERS).map(|_| AtomicU8::new(0)).collect());
         Self {
             windows: [sketch(), sketch()],
             since: Mutex::new(Instant::now()),
@@ -65,7 +65,7 @@ impl ActiveSeries {
     }
 }
 
-impl Sketch {
+impl CardinalitySketch {
     fn note(&self, hash: u64) {
         let register = &self.0[(hash >> (u64::BITS - BITS)) as usize];
         // The sentinel bit limits the rank when the remaining bits are all zero.

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, atomic::AtomicU64},
 };
 
-use common::meters::{self, Labels as ComponentLabels};
+use common::meters::{self, ComponentLabels};
 use engine::{graph::ComponentContext, telemetry::Metrics};
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -26,7 +26,7 @@ type Number = Gauge<f64, AtomicU64>;
 
 /// The labels of an endpoint's metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(super) struct Labels {
+pub(super) struct EndpointLabels {
     component_id: String,
     remote_name: String,
     url: String,
@@ -51,9 +51,14 @@ pub(super) struct KindCounters {
 }
 
 impl KindCounters {
-    fn new(names: [&'static str; 4], outcome: &str, metrics: &Metrics, labels: &Labels) -> Self {
+    fn new(
+        names: [&'static str; 4],
+        outcome: &str,
+        metrics: &Metrics,
+        labels: &EndpointLabels,
+    ) -> Self {
         let counter = |at: usize, kind: &str| {
-            let family: Family<Labels, Counter> =
+            let family: Family<EndpointLabels, Counter> =
                 metrics.family(names[at], &format!("{kind} {outcome}"));
             family.get_or_create(labels).clone()
         };
@@ -80,7 +85,7 @@ pub(super) const CUSTOM_BUCKETS: &str = "nhcb_in_rw1_not_supported";
 /// The metrics of one endpoint.
 #[derive(Clone, Debug)]
 pub(super) struct EndpointMetrics {
-    labels: Labels,
+    labels: EndpointLabels,
     dropped: Family<DroppedLabels, Counter>,
     by_rules: Counter,
     pub(super) too_old: Counter,
@@ -115,24 +120,24 @@ pub(super) struct Sizes {
 impl EndpointMetrics {
     pub(super) fn new(ctx: &ComponentContext, name: &str, url: &str, sizes: Sizes) -> Self {
         let metrics = ctx.services().metrics();
-        let labels = Labels {
+        let labels = EndpointLabels {
             component_id: ctx.id().to_string(),
             remote_name: name.to_owned(),
             url: url.to_owned(),
         };
         let gauge = |name, help| -> Gauge {
-            let family: Family<Labels, Gauge> = metrics.family(name, help);
+            let family: Family<EndpointLabels, Gauge> = metrics.family(name, help);
             family.get_or_create(&labels).clone()
         };
         let number = |name, help| -> Number {
-            let family: Family<Labels, Number> = metrics.family(name, help);
+            let family: Family<EndpointLabels, Number> = metrics.family(name, help);
             family.get_or_create(&labels).clone()
         };
         let counter = |name, help| -> Counter {
-            let family: Family<Labels, Counter> = metrics.family(name, help);
+            let family: Family<EndpointLabels, Counter> = metrics.family(name, help);
             family.get_or_create(&labels).clone()
         };
-        let seconds = metrics.histograms::<Labels>(
+        let seconds = metrics.histograms::<EndpointLabels>(
             "prometheus_remote_storage_sent_batch_duration_seconds",
             "Duration of remote write requests",
             || Histogram::new(SECONDS),
@@ -252,7 +257,7 @@ impl EndpointMetrics {
     }
 }
 
-impl Labels {
+impl EndpointLabels {
     fn dropped(&self, reason: &str) -> DroppedLabels {
         DroppedLabels {
             component_id: self.component_id.clone(),

@@ -5,12 +5,12 @@
 
 use std::collections::HashMap;
 
-use super::collect::Encoded;
+use super::collect::EncodedExemplar;
 use protos::prometheus::from_classic;
 
 /// The role of a series in a classic histogram.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Part {
+pub(super) enum HistogramRole {
     /// A cumulative bucket with this upper bound.
     Bucket(f64),
     /// The `_count` series.
@@ -19,7 +19,7 @@ pub(super) enum Part {
     Sum,
 }
 
-impl Part {
+impl HistogramRole {
     /// Classifies the series `name` within the histogram `family`. `bound` is its `le` label.
     pub(super) fn of(name: &str, family: &str, bound: &str) -> Option<Self> {
         match name.strip_prefix(family)? {
@@ -36,10 +36,10 @@ impl Part {
 
 /// Maps series to their histograms, and accumulates the current histogram.
 #[derive(Debug, Default)]
-pub(super) struct Classic {
+pub(super) struct ClassicHistograms {
     /// For each series index, the index of its histogram and its role, or `None` if it belongs to
     /// none.
-    parts: HashMap<u32, Option<(u32, Part)>>,
+    parts: HashMap<u32, Option<(u32, HistogramRole)>>,
     current: Option<PendingHistogram>,
 }
 
@@ -53,7 +53,7 @@ pub(super) struct PendingHistogram {
     upto: Vec<(f64, f64)>,
     count: Option<f64>,
     sum: f64,
-    pub(super) exemplars: Vec<Encoded>,
+    pub(super) exemplars: Vec<EncodedExemplar>,
 }
 
 impl PendingHistogram {
@@ -77,14 +77,14 @@ impl PendingHistogram {
     }
 }
 
-impl Classic {
+impl ClassicHistograms {
     /// Returns the cached classification of a series.
-    pub(super) fn part(&self, place: u32) -> Option<Option<(u32, Part)>> {
+    pub(super) fn part(&self, place: u32) -> Option<Option<(u32, HistogramRole)>> {
         self.parts.get(&place).copied()
     }
 
     /// Caches the classification of a series.
-    pub(super) fn set(&mut self, place: u32, part: Option<(u32, Part)>) {
+    pub(super) fn set(&mut self, place: u32, part: Option<(u32, HistogramRole)>) {
         self.parts.insert(place, part);
     }
 
@@ -92,10 +92,10 @@ impl Classic {
     /// new one.
     pub(super) fn add(
         &mut self,
-        (place, part): (u32, Part),
+        (place, part): (u32, HistogramRole),
         value: f64,
         timestamp: Option<i64>,
-        exemplar: Option<Encoded>,
+        exemplar: Option<EncodedExemplar>,
     ) -> Option<PendingHistogram> {
         let ended = match &self.current {
             Some(current) if current.place == place => None,
@@ -105,9 +105,9 @@ impl Classic {
         };
         if let Some(current) = &mut self.current {
             match part {
-                Part::Bucket(bound) => current.upto.push((bound, value)),
-                Part::Count => current.count = Some(value),
-                Part::Sum => current.sum = value,
+                HistogramRole::Bucket(bound) => current.upto.push((bound, value)),
+                HistogramRole::Count => current.count = Some(value),
+                HistogramRole::Sum => current.sum = value,
             }
             current.exemplars.extend(exemplar);
         }
@@ -148,17 +148,25 @@ mod tests {
     #[test]
     fn classifies_series_by_suffix() {
         let table = [
-            ("h_bucket", "0.5", Some(Part::Bucket(0.5))),
-            ("h_bucket", "+Inf", Some(Part::Bucket(f64::INFINITY))),
+            ("h_bucket", "0.5", Some(HistogramRole::Bucket(0.5))),
+            (
+                "h_bucket",
+                "+Inf",
+                Some(HistogramRole::Bucket(f64::INFINITY)),
+            ),
             ("h_bucket", "", None),
             ("h_bucket", "NaN", None),
-            ("h_count", "", Some(Part::Count)),
-            ("h_sum", "", Some(Part::Sum)),
+            ("h_count", "", Some(HistogramRole::Count)),
+            ("h_sum", "", Some(HistogramRole::Sum)),
             ("h", "", None),
             ("other_sum", "", None),
         ];
         for (name, bound, expected) in table {
-            assert_eq!(Part::of(name, "h", bound), expected, "{name} {bound}");
+            assert_eq!(
+                HistogramRole::of(name, "h", bound),
+                expected,
+                "{name} {bound}"
+            );
         }
     }
 }

@@ -16,11 +16,11 @@ use xxhash_rust::xxh64::xxh64;
 use super::{
     super::AHEAD_MILLISECONDS,
     cache::{Cache, NEVER},
-    classic::Classic,
-    families::{Interner, Known},
+    classic::ClassicHistograms,
+    families::{MetadataInterner, TargetMetadata},
     limits::{Exceeded, Limits, ScrapeError},
     staleness_handoff::ActiveSeries,
-    starts::{StartTimestamps, Waiting},
+    starts::{PendingSample, StartTimestamps},
 };
 
 /// Maximum number of samples buffered until their `_created` line arrives. A histogram needs one
@@ -55,7 +55,7 @@ pub(super) struct Settings {
     /// Whether series with explicit timestamps get staleness markers.
     pub(super) track_timestamps: bool,
     pub(super) limits: Limits,
-    pub(super) families: Arc<Interner>,
+    pub(super) families: Arc<MetadataInterner>,
 }
 
 /// Processes the successive scrapes of one target.
@@ -72,7 +72,7 @@ pub(crate) struct Collector {
     good: u32,
     /// Time of the current scrape, in Unix milliseconds.
     time: i64,
-    counts: Counts,
+    counts: ScrapeCounts,
     set: LabelSet,
     scratch: Vec<u8>,
     relabelling: Scratch,
@@ -80,10 +80,10 @@ pub(crate) struct Collector {
     exemplars: HashMap<u32, (i64, u64)>,
     /// Encoded labels of the report series, by metric name.
     reports: HashMap<&'static str, Vec<u8>>,
-    known: Known,
+    known: TargetMetadata,
     /// Target labels and metadata attached to batches. Rebuilt when either changes.
     origin: Option<Arc<Origin>>,
-    classic: Classic,
+    classic: ClassicHistograms,
     /// Cache index of the most recent native histogram.
     native: Option<u32>,
     starts: StartTimestamps,
@@ -94,7 +94,7 @@ pub(crate) struct Collector {
 
 /// Statistics of one scrape.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(super) struct ScrapeCounts {
     /// Bytes of the response that were read.
     pub(super) bytes: u64,
     /// Samples that the target exposed.
@@ -139,15 +139,15 @@ impl Collector {
             scrape: 0,
             good: 0,
             time: 0,
-            counts: Counts::default(),
+            counts: ScrapeCounts::default(),
             set: LabelSet::new(),
             scratch: Vec::new(),
             relabelling: Scratch::default(),
             exemplars: HashMap::new(),
             reports: HashMap::new(),
-            known: Known::default(),
+            known: TargetMetadata::default(),
             origin: None,
-            classic: Classic::default(),
+            classic: ClassicHistograms::default(),
             native: None,
             starts: StartTimestamps::default(),
             inherited: Vec::new(),
@@ -210,7 +210,7 @@ impl Collector {
     pub(super) fn begin(&mut self, time: i64) {
         self.scrape += 1;
         self.time = time;
-        self.counts = Counts::default();
+        self.counts = ScrapeCounts::default();
         self.cache.rewind();
         self.known.rewind();
         self.classic.end();
@@ -277,7 +277,7 @@ impl Collector {
             if is_alone || self.starts.waiting.len() >= WAITING_MAX {
                 self.release(None);
             }
-            self.starts.waiting.push(Waiting {
+            self.starts.waiting.push(PendingSample {
                 place,
                 value: sample.value,
                 time,
@@ -292,7 +292,7 @@ impl Collector {
     /// Writes the buffered samples with the start timestamp `start`, in Unix milliseconds.
     fn release(&mut self, start: Option<i64>) {
         for waiting in std::mem::take(&mut self.starts.waiting) {
-            let Waiting {
+            let PendingSample {
                 place,
                 value,
                 time,
@@ -308,7 +308,7 @@ impl Collector {
         value: f64,
         time: i64,
         start: Option<i64>,
-        exemplar: Option<&Encoded>,
+        exemplar: Option<&EncodedExemplar>,
     ) {
         let zero = self.zero(place, start, time);
         let entry = *self.cache.entry(place);
@@ -371,7 +371,7 @@ impl Collector {
         }
         entry.seen = self.scrape;
         entry.stamped = timestamp.is_some() && !self.settings.track_timestamps;
-        let Counts {
+        let ScrapeCounts {
             relabelled,
             duplicate,
             ahead,
@@ -424,14 +424,14 @@ impl Collector {
         encoded.map_err(|duplicate| ScrapeError::from(duplicate.to_string()))
     }
 
-    fn encode(&mut self, exemplar: Exemplar<'_>, time: i64) -> Option<Encoded> {
+    fn encode(&mut self, exemplar: Exemplar<'_>, time: i64) -> Option<EncodedExemplar> {
         exemplar.labels(&mut self.set).ok()?;
         let mut labels = Vec::new();
         self.set.encode(&mut labels).ok()?;
         let is_late = exemplar
             .timestamp
             .is_some_and(|at| at > time + AHEAD_MILLISECONDS);
-        (!is_late).then_some(Encoded {
+        (!is_late).then_some(EncodedExemplar {
             labels,
             value: exemplar.value,
             time: exemplar.timestamp,
@@ -440,7 +440,7 @@ impl Collector {
 
     /// Whether an exemplar is newer than the series' last one or, if it has no timestamp, differs
     /// from it.
-    fn is_new(&mut self, place: u32, exemplar: &Encoded) -> bool {
+    fn is_new(&mut self, place: u32, exemplar: &EncodedExemplar) -> bool {
         let hash = xxh64(&exemplar.labels, exemplar.value.to_bits());
         let last = self.exemplars.get(&place).copied();
         let is_old = matches!((last, exemplar.time), (Some((last, _)), Some(time)) if time < last);
@@ -462,7 +462,7 @@ impl Collector {
     ///
     /// # Errors
     /// Fails if the final entries exceed a limit, which fails the scrape.
-    pub(super) fn succeed(&mut self) -> Result<Counts, ScrapeError> {
+    pub(super) fn succeed(&mut self) -> Result<ScrapeCounts, ScrapeError> {
         self.end_classic()?;
         self.release(None);
         let scrape = self.scrape;
@@ -488,7 +488,7 @@ impl Collector {
     }
 
     /// Finishes a failed scrape: discards its samples and marks all series stale.
-    pub(super) fn fail(&mut self) -> Counts {
+    pub(super) fn fail(&mut self) -> ScrapeCounts {
         self.writer.take();
         self.end(|_| true);
         self.counts
@@ -529,7 +529,7 @@ impl Collector {
     }
 
     /// Writes the report series, such as `up`.
-    pub(super) fn report(&mut self, report: &Report, counts: &Counts) {
+    pub(super) fn report(&mut self, report: &Report, counts: &ScrapeCounts) {
         let mut series = vec![
             ("up", f64::from(u8::from(report.is_up))),
             ("scrape_duration_seconds", report.seconds),
@@ -606,7 +606,7 @@ fn write_end(writer: &mut SeriesWriter, labels: &[u8], is_histogram: bool, time:
 
 /// An exemplar with encoded labels.
 #[derive(Clone, Debug)]
-pub(super) struct Encoded {
+pub(super) struct EncodedExemplar {
     labels: Vec<u8>,
     value: f64,
     time: Option<i64>,

@@ -13,9 +13,9 @@ use xxhash_rust::xxh64::xxh64;
 
 /// Deduplicates metadata across targets, because replicas of a service expose the same.
 #[derive(Debug, Default)]
-pub(super) struct Interner(Mutex<HashMap<u64, Weak<Families>>>);
+pub(super) struct MetadataInterner(Mutex<HashMap<u64, Weak<Families>>>);
 
-impl Interner {
+impl MetadataInterner {
     /// Returns a shared instance equal to `families`.
     fn intern(&self, families: &Arc<Families>) -> Arc<Families> {
         let hashes = families
@@ -39,7 +39,7 @@ impl Interner {
 
 /// The metric metadata of one target.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct TargetMetadata {
     all: Arc<Families>,
     /// The metric family that is currently being parsed.
     name: String,
@@ -47,9 +47,9 @@ pub(super) struct Known {
     unit: String,
 }
 
-impl Known {
+impl TargetMetadata {
     /// Interns and returns all metadata.
-    pub(super) fn share(&mut self, interner: &Interner) -> Arc<Families> {
+    pub(super) fn share(&mut self, interner: &MetadataInterner) -> Arc<Families> {
         self.all = interner.intern(&self.all);
         self.all.clone()
     }
@@ -138,15 +138,15 @@ impl Known {
 mod tests {
     use super::*;
 
-    fn known(name: &str, kind: MetricKind) -> Known {
-        let mut known = Known::default();
+    fn known(name: &str, kind: MetricKind) -> TargetMetadata {
+        let mut known = TargetMetadata::default();
         Arc::make_mut(&mut known.all).set_kind(name, kind);
         known
     }
 
     #[test]
     fn equal_metadata_is_shared_until_it_changes() {
-        let interner = Interner::default();
+        let interner = MetadataInterner::default();
         let mut targets = [MetricKind::Counter, MetricKind::Counter, MetricKind::Gauge]
             .map(|kind| known("a", kind));
         let [one, same, other] = targets.each_mut().map(|known| known.share(&interner));
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn unused_metadata_is_evicted() {
-        let interner = Interner::default();
+        let interner = MetadataInterner::default();
         for number in 0..1000 {
             known(&format!("a{number}"), MetricKind::Gauge).share(&interner);
         }

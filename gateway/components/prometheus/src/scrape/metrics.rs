@@ -5,7 +5,7 @@ use engine::graph::ComponentContext;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
 use super::{
-    collect::Counts,
+    collect::ScrapeCounts,
     limits::{Exceeded, ScrapeError},
 };
 
@@ -91,7 +91,7 @@ impl ScrapeMetrics {
     }
 
     /// Records the outcome of a scrape.
-    pub(super) fn count(&self, counts: &Counts, failure: Option<&ScrapeError>) {
+    pub(super) fn count(&self, counts: &ScrapeCounts, failure: Option<&ScrapeError>) {
         self.duplicate.inc_by(counts.duplicate);
         self.ahead.inc_by(counts.ahead);
         self.old_exemplars.inc_by(counts.old_exemplars);

@@ -30,7 +30,7 @@ pub(super) struct ActiveSeries {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Wire {
+struct HandoffMessage {
     #[prost(message, repeated, tag = "1")]
     series: Vec<ActiveSeries>,
 }
@@ -46,7 +46,7 @@ pub(super) async fn pack(
     if series.is_empty() || bytes > BYTES_MAX {
         return None;
     }
-    let pack = move || Codec::Zstd.compress(&Wire { series }.encode_to_vec());
+    let pack = move || Codec::Zstd.compress(&HandoffMessage { series }.encode_to_vec());
     let packed = offload(bytes, pack).await.ok()?;
     Some(parcel(component, Signal::Metrics, target, &packed))
 }
@@ -60,7 +60,7 @@ pub(super) async fn take(letters: &Handoffs, target: u64) -> Vec<ActiveSeries> {
     let read = offload(packed.len(), move || {
         // Twice the label limit allows for the encoding overhead.
         let plain = Codec::Zstd.decompress(&packed, 2 * BYTES_MAX as u64).ok()?;
-        Some(Wire::decode(plain).ok()?.series)
+        Some(HandoffMessage::decode(plain).ok()?.series)
     });
     // A corrupt handoff is treated as lost.
     read.await.ok().flatten().unwrap_or_default()

@@ -7,16 +7,16 @@ use std::collections::HashMap;
 pub(super) struct StartTimestamps {
     known: HashMap<u32, i64>,
     /// Samples of the current metric, buffered until its `_created` line.
-    pub(super) waiting: Vec<Waiting>,
+    pub(super) waiting: Vec<PendingSample>,
 }
 
 /// A sample waiting for its start timestamp.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct PendingSample {
     pub(super) place: u32,
     pub(super) value: f64,
     pub(super) time: i64,
-    pub(super) exemplar: Option<super::collect::Encoded>,
+    pub(super) exemplar: Option<super::collect::EncodedExemplar>,
 }
 
 impl StartTimestamps {

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, collections::HashMap, time::Duration};
 
-use profiler::{Demangle, Frame, Origin, Snapshot, Stack};
+use profiler::{Demangle, FrameOrigin, Snapshot, StackFrame, StackTrace};
 use protos::pprof::{Mapping, ProfileBuilder, Times};
 
 use super::targets::Targets;
@@ -39,14 +39,14 @@ pub(super) fn make(
     period: Duration,
 ) -> Vec<Made> {
     times.period = period.as_nanos() as u64;
-    let mut makings: HashMap<usize, Making<'_>> = HashMap::new();
+    let mut makings: HashMap<usize, PendingProfile<'_>> = HashMap::new();
     for profile in &taken.profiles {
         // The target may be gone meanwhile.
         let Some(target) = targets.find(profile.pid, profile.container.as_deref()) else {
             continue;
         };
         let making = makings.entry(target);
-        let making = making.or_insert_with(|| Making::new(&taken.frames, look));
+        let making = making.or_insert_with(|| PendingProfile::new(&taken.frames, look));
         for stack in &profile.stacks {
             making.add(profile.pid, stack, times.period);
         }
@@ -63,7 +63,7 @@ pub(super) fn make(
 /// Builds one profile from all samples.
 pub(super) fn whole(taken: &Snapshot, look: Look, mut times: Times, period: Duration) -> Vec<u8> {
     times.period = period.as_nanos() as u64;
-    let mut making = Making::new(&taken.frames, look);
+    let mut making = PendingProfile::new(&taken.frames, look);
     for profile in &taken.profiles {
         for stack in &profile.stacks {
             making.add(profile.pid, stack, times.period);
@@ -73,8 +73,8 @@ pub(super) fn whole(taken: &Snapshot, look: Look, mut times: Times, period: Dura
 }
 
 /// The profile of a target.
-struct Making<'t> {
-    frames: &'t [Frame],
+struct PendingProfile<'t> {
+    frames: &'t [StackFrame],
     look: Look,
     maker: ProfileBuilder,
     samples: u64,
@@ -84,8 +84,8 @@ struct Making<'t> {
     binaries: HashMap<&'t str, u64>,
 }
 
-impl<'t> Making<'t> {
-    fn new(frames: &'t [Frame], look: Look) -> Self {
+impl<'t> PendingProfile<'t> {
+    fn new(frames: &'t [StackFrame], look: Look) -> Self {
         Self {
             frames,
             look,
@@ -97,10 +97,10 @@ impl<'t> Making<'t> {
         }
     }
 
-    fn add(&mut self, pid: u32, stack: &Stack, period: u64) {
+    fn add(&mut self, pid: u32, stack: &StackTrace, period: u64) {
         let mut locations = Vec::with_capacity(stack.frames.len() + 1);
         for number in stack.frames.iter() {
-            let is_kernel = matches!(self.frames[*number as usize].origin, Origin::Kernel);
+            let is_kernel = matches!(self.frames[*number as usize].origin, FrameOrigin::Kernel);
             if self.look.with_kernel || !is_kernel {
                 locations.push(self.location(*number));
             }
@@ -136,10 +136,10 @@ impl<'t> Making<'t> {
         location
     }
 
-    fn mapping(&mut self, origin: &'t Origin) -> u64 {
+    fn mapping(&mut self, origin: &'t FrameOrigin) -> u64 {
         let is_named = self.look.with_names;
         let (key, mapping) = match origin {
-            Origin::Binary(binary) => {
+            FrameOrigin::Binary(binary) => {
                 let mapping = Mapping {
                     start: binary.start,
                     end: binary.end,
@@ -154,7 +154,7 @@ impl<'t> Making<'t> {
                 };
                 (key, mapping)
             }
-            Origin::Kernel => {
+            FrameOrigin::Kernel => {
                 let mapping = Mapping {
                     end: u64::MAX,
                     path: "[kernel]",
@@ -163,7 +163,7 @@ impl<'t> Making<'t> {
                 };
                 (mapping.path, mapping)
             }
-            Origin::Unknown => return 0,
+            FrameOrigin::Unknown => return 0,
         };
         if let Some(number) = self.binaries.get(key) {
             return *number;
@@ -185,14 +185,14 @@ impl<'t> Making<'t> {
 }
 
 /// Returns a frame's name, falling back to the name of its binary.
-fn name(frame: &Frame, look: Look) -> Option<Cow<'_, str>> {
+fn name(frame: &StackFrame, look: Look) -> Option<Cow<'_, str>> {
     let binary = match &frame.origin {
-        Origin::Binary(binary) => binary,
-        Origin::Kernel => {
+        FrameOrigin::Binary(binary) => binary,
+        FrameOrigin::Kernel => {
             let name = frame.function.as_deref();
             return Some(name.unwrap_or("[kernel]").into());
         }
-        Origin::Unknown => {
+        FrameOrigin::Unknown => {
             let name = frame.function.as_deref();
             return Some(name.unwrap_or("[unknown]").into());
         }
@@ -217,7 +217,7 @@ mod tests {
     use std::sync::Arc;
 
     use engine::discovery::Target;
-    use profiler::{Binary, Profile};
+    use profiler::{BinaryImage, ProcessProfile};
     use protos::{Fields, Value};
 
     use super::*;
@@ -234,34 +234,34 @@ mod tests {
 
     /// What two processes in one container and another did.
     fn taken() -> Snapshot {
-        let binary = Arc::new(Binary {
+        let binary = Arc::new(BinaryImage {
             path: "/usr/lib/libx.so".into(),
             build_id: "ab".into(),
             start: 0x1000,
             end: 0x2000,
             offset: 0,
         });
-        let frame = |function: Option<&str>, origin| Frame {
+        let frame = |function: Option<&str>, origin| StackFrame {
             address: 0x1234,
             function: function.map(Arc::from),
             origin,
         };
-        let stack = |frames: &[u32], samples| Stack {
+        let stack = |frames: &[u32], samples| StackTrace {
             frames: frames.into(),
             thread: Some("worker".into()),
             samples,
         };
-        let profile = |pid, container: &str, stacks| Profile {
+        let profile = |pid, container: &str, stacks| ProcessProfile {
             pid,
             container: Some(container.into()),
             stacks,
         };
         Snapshot {
             frames: vec![
-                frame(Some("schedule"), Origin::Kernel),
-                frame(Some("_ZN1a1bEv"), Origin::Binary(binary.clone())),
-                frame(None, Origin::Binary(binary)),
-                frame(None, Origin::Unknown),
+                frame(Some("schedule"), FrameOrigin::Kernel),
+                frame(Some("_ZN1a1bEv"), FrameOrigin::Binary(binary.clone())),
+                frame(None, FrameOrigin::Binary(binary)),
+                frame(None, FrameOrigin::Unknown),
             ],
             profiles: vec![
                 profile(1, "one", vec![stack(&[0, 1, 2], 3)]),
@@ -274,7 +274,7 @@ mod tests {
     }
 
     /// The texts of the one profile that is made, and how many samples it counts.
-    fn texts(look: Look) -> (Vec<String>, u64) {
+    fn string_table(look: Look) -> (Vec<String>, u64) {
         let targets = Targets::new(&[Target::new([("__container_id__", "one")])], false);
         let period = Duration::from_millis(10);
         let made = make(&taken(), &targets, look, Times::default(), period);
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn processes_of_a_target_are_one_profile() {
-        let (texts, samples) = texts(LOOK);
+        let (texts, samples) = string_table(LOOK);
         assert_eq!(samples, 4);
         for name in ["schedule", "a::b", "[libx.so]", "[unknown]", "ab"] {
             assert!(texts.iter().any(|text| text == name), "{name} in {texts:?}");
@@ -309,7 +309,7 @@ mod tests {
             threads_are_frames: true,
             ..LOOK
         };
-        let (named, _) = texts(look);
+        let (named, _) = string_table(look);
         for name in [
             "_ZN1a1bEv",
             "$ /usr/lib/libx.so + 0x1234",
@@ -324,7 +324,7 @@ mod tests {
                 .iter()
                 .any(|text| text == "schedule" || text == "comm")
         );
-        let (unnamed, _) = texts(Look {
+        let (unnamed, _) = string_table(Look {
             with_names: false,
             ..LOOK
         });

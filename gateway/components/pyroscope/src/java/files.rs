@@ -69,7 +69,7 @@ pub(super) fn lend(pid: u32, library: &Path) -> Result<Option<String>, String> {
 }
 
 /// Reads a file that a process has written, and removes it.
-pub(super) fn take(pid: u32, path: &str) -> Result<Vec<u8>, String> {
+pub(super) fn take_recording(pid: u32, path: &str) -> Result<Vec<u8>, String> {
     let failed = |error: std::io::Error| format!("cannot read the recording {path}: {error}");
     let (folder, name) = path.rsplit_once('/').unwrap_or(("/", path));
     let flags = OFlags::RDONLY | OFlags::DIRECTORY;
@@ -126,18 +126,18 @@ mod tests {
         let at = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
         let own = std::process::id();
         fs::write(at("good"), "FLR").unwrap();
-        assert_eq!(take(own, &at("good")).unwrap(), b"FLR");
+        assert_eq!(take_recording(own, &at("good")).unwrap(), b"FLR");
         assert!(!Path::new(&at("good")).exists());
         fs::write(at("secret"), "secret").unwrap();
         symlink(at("secret"), at("link")).unwrap();
-        assert!(take(own, &at("link")).is_err());
+        assert!(take_recording(own, &at("link")).is_err());
         fs::create_dir(at("folder")).unwrap();
         assert!(
-            take(own, &at("folder"))
+            take_recording(own, &at("folder"))
                 .unwrap_err()
                 .contains("not a regular file")
         );
-        assert!(take(own, &at("missing")).is_err());
+        assert!(take_recording(own, &at("missing")).is_err());
     }
 
     #[test]

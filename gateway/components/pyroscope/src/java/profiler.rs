@@ -22,7 +22,7 @@ pub(super) struct Profiler {
 }
 
 /// A recording that is being made.
-pub(super) struct Recording<'p> {
+pub(super) struct JfrRecording<'p> {
     profiler: &'p Profiler,
     pid: u32,
     /// The file, as the process sees it.
@@ -81,7 +81,7 @@ impl Profiler {
         pid: u32,
         options: &[String],
         interval: Duration,
-    ) -> Result<Recording<'_>, String> {
+    ) -> Result<JfrRecording<'_>, String> {
         let library = self.library.clone();
         let copied = tokio::task::spawn_blocking(move || files::lend(pid, &library)).await;
         let copied = copied.map_err(|error| error.to_string())??;
@@ -102,7 +102,7 @@ impl Profiler {
             started = self.run(&arguments).await;
         }
         started?;
-        Ok(Recording {
+        Ok(JfrRecording {
             profiler: self,
             pid,
             file,
@@ -111,14 +111,14 @@ impl Profiler {
     }
 }
 
-impl Recording<'_> {
+impl JfrRecording<'_> {
     /// Stops the recording and returns its data.
     pub(super) async fn finish(mut self) -> Result<Vec<u8>, String> {
         let pid = self.pid.to_string();
         let stopped = self.profiler.run(&["stop", "-o", "jfr", &pid]).await;
         self.is_finished = true;
         let (pid, file) = (self.pid, self.file.clone());
-        let taken = tokio::task::spawn_blocking(move || files::take(pid, &file)).await;
+        let taken = tokio::task::spawn_blocking(move || files::take_recording(pid, &file)).await;
         let taken = taken.map_err(|error| error.to_string())?;
         // Stopping fails if the recording just timed out, but the file is still valid.
         match (taken, stopped) {
@@ -128,7 +128,7 @@ impl Recording<'_> {
     }
 }
 
-impl Drop for Recording<'_> {
+impl Drop for JfrRecording<'_> {
     fn drop(&mut self) {
         if !self.is_finished {
             // It ends by itself. The file is written over by the next one.

@@ -14,7 +14,7 @@ use http::{
 };
 use http_body_util::{Either, Full};
 
-use super::push::Form;
+use super::push::PushEncoding;
 
 /// The method of the push API.
 const PUSH: &str = "/push.v1.PusherService/Push";
@@ -35,18 +35,18 @@ pub(super) type Body = Either<Full<Bytes>, Reply>;
 
 /// The client's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Protocol {
+pub(super) enum PushProtocol {
     /// As to Pyroscope's `/ingest`.
     Ingest,
     /// The push API over Connect.
-    Connect(Form),
+    Connect(PushEncoding),
     /// The push API over gRPC.
     Grpc,
     /// The push API over gRPC-Web.
     GrpcWeb,
 }
 
-impl Protocol {
+impl PushProtocol {
     /// The protocol of a request.
     ///
     /// # Errors
@@ -68,8 +68,8 @@ impl Protocol {
             return Ok(Self::Ingest);
         }
         match media_type(&head.headers) {
-            "application/proto" => Ok(Self::Connect(Form::Protobuf)),
-            "application/json" => Ok(Self::Connect(Form::Json)),
+            "application/proto" => Ok(Self::Connect(PushEncoding::Protobuf)),
+            "application/json" => Ok(Self::Connect(PushEncoding::Json)),
             "application/grpc-web" | "application/grpc-web+proto" => Ok(Self::GrpcWeb),
             "application/grpc" | "application/grpc+proto" => match head.version {
                 Version::HTTP_2 => Ok(Self::Grpc),
@@ -93,8 +93,8 @@ impl Protocol {
         let (kind, message) = match self {
             Self::Ingest => return Response::new(Either::Left(Full::default())),
             Self::Grpc => return grpc::succeed(grpc::EMPTY).map(Either::Right),
-            Self::Connect(Form::Protobuf) => ("application/proto", &b""[..]),
-            Self::Connect(Form::Json) => ("application/json", &b"{}"[..]),
+            Self::Connect(PushEncoding::Protobuf) => ("application/proto", &b""[..]),
+            Self::Connect(PushEncoding::Json) => ("application/json", &b"{}"[..]),
             Self::GrpcWeb => (GRPC_WEB, GRPC_WEB_SUCCESS),
         };
         let mut answer = Response::new(Either::Left(Full::from(message)));

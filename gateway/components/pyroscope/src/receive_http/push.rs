@@ -34,7 +34,7 @@ const JSON_BYTES: u64 = 96;
 
 /// How a request is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum PushEncoding {
     Protobuf,
     Json,
 }
@@ -49,7 +49,7 @@ pub(super) enum Depth {
 }
 
 /// A parsed push request.
-pub(super) struct Push {
+pub(super) struct DecodedPush {
     /// The profiles, and why others are refused.
     pub(super) profiles: Vec<Result<Profile, Refusal>>,
     /// Whether each of them is known to say when it was taken.
@@ -63,45 +63,45 @@ pub(super) struct Push {
 /// # Errors
 /// If it is none, or there is no memory for it.
 pub(super) fn read(
-    form: Form,
+    form: PushEncoding,
     codec: Codec,
     depth: Depth,
     body: &Bytes,
     mut share: Share,
     memory: &MemoryBudget,
-) -> Result<Push, Refusal> {
+) -> Result<DecodedPush, Refusal> {
     let plain = codec.inflate(body, PLAIN_BYTES_MAX, &mut |bytes| share.take(bytes));
     let plain = plain.map_err(|error| share.undo(&error))?.bytes;
-    let mut reader = Reader {
+    let mut reader = PushReader {
         memory,
         depth,
-        push: Push {
+        push: DecodedPush {
             profiles: Vec::new(),
             has_times: true,
             share,
         },
     };
     match form {
-        Form::Protobuf => reader.protobuf(&plain)?,
-        Form::Json => reader.json(&plain)?,
+        PushEncoding::Protobuf => reader.protobuf(&plain)?,
+        PushEncoding::Json => reader.json(&plain)?,
     }
     Ok(reader.push)
 }
 
-struct Reader<'m> {
+struct PushReader<'m> {
     memory: &'m MemoryBudget,
     depth: Depth,
-    push: Push,
+    push: DecodedPush,
 }
 
-impl Reader<'_> {
+impl PushReader<'_> {
     fn protobuf(&mut self, request: &Bytes) -> Result<(), Refusal> {
         protos::pyroscope::check(request)
             .map_err(|reason| Refusal::invalid("malformed", reason))?;
         for series in protos::pyroscope::series(request) {
             for profile in series.profiles() {
                 let bytes = request.slice_ref(profile.bytes);
-                self.take(series.labels(), profile.id, bytes)?;
+                self.add_profile(series.labels(), profile.id, bytes)?;
             }
         }
         Ok(())
@@ -111,17 +111,17 @@ impl Reader<'_> {
         let objects = request.iter().filter(|byte| **byte == b'{').count() as u64;
         // Reserve the request size twice: for the strings and for the decoded profiles.
         self.hold(objects * JSON_BYTES + 2 * request.len() as u64)?;
-        let request: Request = serde_json::from_slice(request).map_err(|error| {
+        let request: JsonRequest = serde_json::from_slice(request).map_err(|error| {
             let message = format!("the push request is not JSON of Pyroscope's form: {error}");
             Refusal::invalid("malformed", message)
         })?;
-        for Series { labels, samples } in request.series.unwrap_or_default() {
+        for JsonSeries { labels, samples } in request.series.unwrap_or_default() {
             let labels = labels.unwrap_or_default();
             let pairs = || labels.iter().map(|label| (&*label.name, &*label.value));
             for sample in samples.unwrap_or_default() {
                 let id = sample.id.unwrap_or_default();
                 match decode(&sample.raw_profile.unwrap_or_default()) {
-                    Ok(bytes) => self.take(pairs(), &id, bytes.into())?,
+                    Ok(bytes) => self.add_profile(pairs(), &id, bytes.into())?,
                     Err(error) => {
                         let message = format!("the profile is not base64: {error}");
                         let refusal = Refusal::invalid("malformed", message);
@@ -134,7 +134,7 @@ impl Reader<'_> {
     }
 
     /// Adds a profile or records why it is refused. An error refuses the whole request.
-    fn take<'l>(
+    fn add_profile<'l>(
         &mut self,
         labels: impl Iterator<Item = (&'l str, &'l str)> + Clone,
         id: &str,
@@ -204,18 +204,18 @@ fn decode(text: &str) -> Result<Vec<u8>, DecodeError> {
 }
 
 #[derive(Deserialize)]
-struct Request {
-    series: Option<Vec<Series>>,
+struct JsonRequest {
+    series: Option<Vec<JsonSeries>>,
 }
 
 #[derive(Deserialize)]
-struct Series {
-    labels: Option<Vec<Label>>,
-    samples: Option<Vec<Sample>>,
+struct JsonSeries {
+    labels: Option<Vec<JsonLabel>>,
+    samples: Option<Vec<JsonSample>>,
 }
 
 #[derive(Deserialize)]
-struct Label {
+struct JsonLabel {
     #[serde(default)]
     name: String,
     #[serde(default)]
@@ -223,7 +223,7 @@ struct Label {
 }
 
 #[derive(Deserialize)]
-struct Sample {
+struct JsonSample {
     #[serde(rename = "rawProfile", alias = "raw_profile")]
     raw_profile: Option<String>,
     #[serde(rename = "ID")]
@@ -237,11 +237,11 @@ mod tests {
     /// A profile with one type of values and a time.
     const PROFILE: &[u8] = b"\x0a\x00\x32\x00\x48\x07";
 
-    fn push(form: Form, body: &[u8]) -> Result<Push, Refusal> {
+    fn push(form: PushEncoding, body: &[u8]) -> Result<DecodedPush, Refusal> {
         push_to(Depth::Ends, form, body)
     }
 
-    fn push_to(depth: Depth, form: Form, body: &[u8]) -> Result<Push, Refusal> {
+    fn push_to(depth: Depth, form: PushEncoding, body: &[u8]) -> Result<DecodedPush, Refusal> {
         let memory = MemoryBudget::new(1 << 30);
         let share = Share::new(memory.clone());
         let body = Bytes::copy_from_slice(body);
@@ -270,8 +270,8 @@ mod tests {
                 "samples": [{{"rawProfile": "{text}", "ID": "7f"}}]}}, {{"samples": null}}]}}"#
         );
         let forms = [
-            (Form::Json, json.into_bytes()),
-            (Form::Protobuf, request(PROFILE)),
+            (PushEncoding::Json, json.into_bytes()),
+            (PushEncoding::Protobuf, request(PROFILE)),
         ];
         for (form, body) in forms {
             let push = push(form, &body).unwrap_or_else(|refusal| panic!("{refusal}"));
@@ -294,7 +294,7 @@ mod tests {
     fn large_profile_timestamp_is_read_only_when_needed() {
         let body = request(&Codec::Gzip.compress(&pprof::tests::large()));
         for (depth, has_times) in [(Depth::Ends, false), (Depth::Whole, true)] {
-            let push = push_to(depth, Form::Protobuf, &body);
+            let push = push_to(depth, PushEncoding::Protobuf, &body);
             let push = push.unwrap_or_else(|refusal| panic!("{refusal}"));
             assert!(matches!(&push.profiles[..], [Ok(_)]));
             assert_eq!(push.has_times, has_times);
@@ -309,7 +309,8 @@ mod tests {
         for profile in [&packed[..], b"main;work 1", &bomb, &packed[..9]] {
             body.extend(request(profile));
         }
-        let push = push(Form::Protobuf, &body).unwrap_or_else(|refusal| panic!("{refusal}"));
+        let push =
+            push(PushEncoding::Protobuf, &body).unwrap_or_else(|refusal| panic!("{refusal}"));
         let reasons: Vec<&str> = push
             .profiles
             .iter()
@@ -325,9 +326,13 @@ mod tests {
     #[test]
     fn refuses_malformed_requests() {
         for (form, body, words) in [
-            (Form::Json, &b"["[..], "not JSON"),
-            (Form::Json, br#"{"series": 1}"#, "expected a sequence"),
-            (Form::Protobuf, b"\x0a\x05x", "truncated"),
+            (PushEncoding::Json, &b"["[..], "not JSON"),
+            (
+                PushEncoding::Json,
+                br#"{"series": 1}"#,
+                "expected a sequence",
+            ),
+            (PushEncoding::Protobuf, b"\x0a\x05x", "truncated"),
         ] {
             let Err(refusal) = push(form, body) else {
                 panic!("{body:?}")
@@ -335,7 +340,7 @@ mod tests {
             assert!(refusal.message.contains(words), "{refusal}");
         }
         let many = request(PROFILE).repeat(PROFILES_MAX + 1);
-        let Err(refusal) = push(Form::Protobuf, &many) else {
+        let Err(refusal) = push(PushEncoding::Protobuf, &many) else {
             panic!()
         };
         assert_eq!(refusal.reason, "too_many_profiles");

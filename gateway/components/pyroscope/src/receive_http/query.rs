@@ -6,7 +6,7 @@ use percent_encoding::percent_decode_str;
 
 /// Parameters, taken apart.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Query {
+pub(super) struct IngestQuery {
     /// The service and its labels, as text.
     pub(super) name: String,
     /// The other parameters, URL-encoded. They always include the time range, because delivery may
@@ -17,7 +17,7 @@ pub(super) struct Query {
 }
 
 /// Parses the parameters of a request received at Unix time `now`.
-pub(super) fn read(query: &str, now: u64) -> Query {
+pub(super) fn read(query: &str, now: u64) -> IngestQuery {
     let (mut name, mut rest) = (String::new(), Vec::new());
     let mut times = [("from", None), ("until", None)];
     for part in query.split('&').filter(|part| !part.is_empty()) {
@@ -35,7 +35,7 @@ pub(super) fn read(query: &str, now: u64) -> Query {
         let time = time.map_or_else(|| now.to_string(), |time| absolute(time, now));
         rest.push(format!("{key}={time}"));
     }
-    Query {
+    IngestQuery {
         name,
         rest: rest.join("&"),
         has_time,
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn the_name_is_taken_out_and_the_time_is_always_there() {
         let found = read("format=jfr&name=a%2Fb%7Bx%3D1%7D&spyName=java%20spy", 100);
-        let expected = Query {
+        let expected = IngestQuery {
             name: "a/b{x=1}".to_owned(),
             rest: "format=jfr&spyName=java%20spy&from=100&until=100".to_owned(),
             has_time: false,

@@ -20,8 +20,8 @@ use http_body_util::Either;
 use hyper::body::Incoming;
 
 use super::{
-    protocol::{Body, Protocol},
-    push::{self, Depth, Form, Push},
+    protocol::{Body, PushProtocol},
+    push::{self, DecodedPush, Depth, PushEncoding},
     query,
 };
 use crate::labels::{self, with_service};
@@ -38,7 +38,7 @@ pub(super) struct Service {
 
 impl Receiver<Body> for Service {
     async fn answer(&self, head: &Parts, body: Incoming) -> Response<Body> {
-        let protocol = match Protocol::of(head) {
+        let protocol = match PushProtocol::of(head) {
             Ok(protocol) => protocol,
             Err(answer) => return answer.map(Either::Left),
         };
@@ -54,14 +54,21 @@ impl Service {
     ///
     /// # Errors
     /// If one of them is refused; the others are still accepted, as in Pyroscope.
-    async fn take(&self, head: &Parts, protocol: Protocol, body: Incoming) -> Result<(), Refusal> {
+    async fn take(
+        &self,
+        head: &Parts,
+        protocol: PushProtocol,
+        body: Incoming,
+    ) -> Result<(), Refusal> {
         let tenant = self.entrance.tenant(&head.headers).await?;
         let read = match protocol {
-            Protocol::Ingest => self.ingest(&tenant, head, body).await,
-            Protocol::Connect(form) => self.connect(&tenant, form, &head.headers, body).await,
-            Protocol::Grpc | Protocol::GrpcWeb => self.grpc(&tenant, &head.headers, body).await,
+            PushProtocol::Ingest => self.ingest(&tenant, head, body).await,
+            PushProtocol::Connect(form) => self.connect(&tenant, form, &head.headers, body).await,
+            PushProtocol::Grpc | PushProtocol::GrpcWeb => {
+                self.grpc(&tenant, &head.headers, body).await
+            }
         };
-        let Push {
+        let DecodedPush {
             profiles,
             has_times,
             share,
@@ -99,10 +106,10 @@ impl Service {
     async fn connect(
         &self,
         tenant: &Tenant,
-        form: Form,
+        form: PushEncoding,
         headers: &HeaderMap,
         body: Incoming,
-    ) -> Result<Push, Refusal> {
+    ) -> Result<DecodedPush, Refusal> {
         let codec = codec(headers, CONTENT_ENCODING, Codec::from_content_encoding)?;
         let (body, share) = self.entrance.read(tenant, body, BODY_BYTES_MAX).await?;
         self.push(form, codec, body, share).await
@@ -113,21 +120,22 @@ impl Service {
         tenant: &Tenant,
         headers: &HeaderMap,
         body: Incoming,
-    ) -> Result<Push, Refusal> {
+    ) -> Result<DecodedPush, Refusal> {
         let codec = codec(headers, grpc::ENCODING, Codec::from_grpc_encoding)?;
         let (mut pace, mut share) = self.entrance.open(tenant, body);
         let (codec, message) = grpc::take(&mut pace, codec, BODY_BYTES_MAX, &mut share).await?;
-        self.push(Form::Protobuf, codec, message, share).await
+        self.push(PushEncoding::Protobuf, codec, message, share)
+            .await
     }
 
     /// Reads a request of the push API.
     async fn push(
         &self,
-        form: Form,
+        form: PushEncoding,
         codec: Codec,
         body: Bytes,
         share: Share,
-    ) -> Result<Push, Refusal> {
+    ) -> Result<DecodedPush, Refusal> {
         let (memory, depth) = (self.entrance.memory().clone(), self.depth);
         let read = offload(body.len(), move || {
             push::read(form, codec, depth, &body, share, &memory)
@@ -139,7 +147,12 @@ impl Service {
         read.await.map_err(not_read)?
     }
 
-    async fn ingest(&self, tenant: &Tenant, head: &Parts, body: Incoming) -> Result<Push, Refusal> {
+    async fn ingest(
+        &self,
+        tenant: &Tenant,
+        head: &Parts,
+        body: Incoming,
+    ) -> Result<DecodedPush, Refusal> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs();
         let query = query::read(head.uri.query().unwrap_or_default(), now);
@@ -163,7 +176,7 @@ impl Service {
                 body,
             },
         };
-        Ok(Push {
+        Ok(DecodedPush {
             profiles: vec![Ok(profile)],
             has_times: query.has_time,
             share,

@@ -11,22 +11,22 @@ use prometheus_client::{
 /// Metrics of one endpoint. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct WriteMetrics {
-    labels: Labels,
-    pub(super) sent: Amount,
-    pub(super) dropped: Amount,
+    labels: EndpointLabels,
+    pub(super) sent: ProfileTotals,
+    pub(super) dropped: ProfileTotals,
     pub(super) retries: Counter,
     latency: Family<TypeLabels, Histogram>,
 }
 
 /// A number of profiles, and their bytes.
 #[derive(Clone, Debug)]
-pub(super) struct Amount {
+pub(super) struct ProfileTotals {
     bytes: Counter,
     profiles: Counter,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Labels {
+struct EndpointLabels {
     component_id: String,
     endpoint: String,
 }
@@ -48,23 +48,23 @@ impl WriteMetrics {
     /// Registers the metrics of an endpoint.
     pub(super) fn new(ctx: &ComponentContext, endpoint: &str) -> Self {
         let metrics = ctx.services().metrics();
-        let labels = Labels {
+        let labels = EndpointLabels {
             component_id: ctx.id().to_string(),
             endpoint: endpoint.to_owned(),
         };
         let counter = |name, help| {
-            let family: Family<Labels, Counter> = metrics.family(name, help);
+            let family: Family<EndpointLabels, Counter> = metrics.family(name, help);
             family.get_or_create(&labels).clone()
         };
         Self {
-            sent: Amount {
+            sent: ProfileTotals {
                 bytes: counter("pyroscope_write_sent_bytes", "Bytes sent to Pyroscope"),
                 profiles: counter(
                     "pyroscope_write_sent_profiles",
                     "Number of profiles accepted by Pyroscope",
                 ),
             },
-            dropped: Amount {
+            dropped: ProfileTotals {
                 bytes: counter(
                     "pyroscope_write_dropped_bytes",
                     "Number of bytes of profiles that were dropped or dead-lettered",
@@ -98,7 +98,7 @@ impl WriteMetrics {
     }
 }
 
-impl Amount {
+impl ProfileTotals {
     pub(super) fn add(&self, profiles: u64, bytes: u64) {
         self.profiles.inc_by(profiles);
         self.bytes.inc_by(bytes);

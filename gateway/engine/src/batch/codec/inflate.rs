@@ -6,8 +6,8 @@ use bytes::Bytes;
 use flate2::{Decompress, FlushDecompress, Status};
 use zstd::zstd_safe::{self, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
-use super::{Codec, CodecError, Inflated};
-use crate::batch::Exhausted;
+use super::{Codec, CodecError, DecompressedBody};
+use crate::batch::BudgetExhausted;
 
 /// Base-2 logarithm of the largest zstd window: 128 MiB, the default limit of zstd's own tools. The
 /// Collector's encoder uses 16 or 32 MiB at its higher levels, regardless of the body size.
@@ -45,17 +45,17 @@ thread_local! {
     static ZSTD: RefCell<DCtx<'static>> = RefCell::new(zstd_context());
 }
 
-type Admit<'a> = &'a mut dyn FnMut(u64) -> Result<(), Exhausted>;
+type Admit<'a> = &'a mut dyn FnMut(u64) -> Result<(), BudgetExhausted>;
 
 pub(super) fn inflate(
     codec: Codec,
     body: &Bytes,
     limit: u64,
     admit: Admit<'_>,
-) -> Result<Inflated, CodecError> {
+) -> Result<DecompressedBody, CodecError> {
     if codec == Codec::Identity {
         let fits = body.len() as u64 <= limit;
-        let plain = Inflated {
+        let plain = DecompressedBody {
             bytes: body.clone(),
             is_usual: true,
         };
@@ -65,7 +65,7 @@ pub(super) fn inflate(
             Err(CodecError::TooLarge { limit })
         };
     }
-    let mut output = Output::new(codec, body.len() as u64, limit, admit);
+    let mut output = OutputBuffer::new(codec, body.len() as u64, limit, admit);
     let has_header = codec != Codec::Deflate || has_zlib_header(body);
     let members = match codec {
         Codec::Gzip => GZIP.with_borrow_mut(|context| gzip(context, body, &mut output)),
@@ -90,7 +90,7 @@ pub(super) fn inflate(
         Codec::Lz4 => lz4(body, &mut output),
         Codec::Identity => Ok(1),
     }?;
-    Ok(Inflated {
+    Ok(DecompressedBody {
         bytes: output.bytes.into(),
         is_usual: has_header && members == 1,
     })
@@ -98,7 +98,7 @@ pub(super) fn inflate(
 
 /// The output buffer. It may exceed the limit by one byte, which distinguishes a body of exactly
 /// the limit from a larger one.
-struct Output<'a> {
+struct OutputBuffer<'a> {
     codec: Codec,
     bytes: Vec<u8>,
     guess: u64,
@@ -110,7 +110,7 @@ struct Output<'a> {
     admit: Admit<'a>,
 }
 
-impl<'a> Output<'a> {
+impl<'a> OutputBuffer<'a> {
     fn new(codec: Codec, packed: u64, limit: u64, admit: Admit<'a>) -> Self {
         let guess = packed.saturating_mul(RATIO_GUESS);
         Self {
@@ -192,7 +192,11 @@ impl<'a> Output<'a> {
     }
 }
 
-fn gzip(context: &mut Decompress, body: &[u8], out: &mut Output<'_>) -> Result<u32, CodecError> {
+fn gzip(
+    context: &mut Decompress,
+    body: &[u8],
+    out: &mut OutputBuffer<'_>,
+) -> Result<u32, CodecError> {
     // The last four bytes are the uncompressed length of the last member, which is only a hint.
     if let Some(length) = body.last_chunk().map(|bytes| u32::from_le_bytes(*bytes)) {
         out.guess = u64::from(length).max(BUFFER_MIN);
@@ -221,7 +225,7 @@ fn deflate(
     context: &mut Decompress,
     has_header: bool,
     body: &[u8],
-    out: &mut Output<'_>,
+    out: &mut OutputBuffer<'_>,
 ) -> Result<u32, CodecError> {
     let rest = deflate_member(context, has_header, body, out)?;
     if rest.is_empty() {
@@ -236,7 +240,7 @@ fn deflate_member<'a>(
     context: &mut Decompress,
     has_header: bool,
     body: &'a [u8],
-    out: &mut Output<'_>,
+    out: &mut OutputBuffer<'_>,
 ) -> Result<&'a [u8], CodecError> {
     context.reset(has_header);
     loop {
@@ -284,8 +288,12 @@ fn zstd_window(body: &[u8]) -> u64 {
     base + base / 8 * u64::from(window & 7)
 }
 
-fn zstd(context: &mut DCtx<'_>, body: &[u8], out: &mut Output<'_>) -> Result<u32, CodecError> {
-    let failed = |out: &Output<'_>| out.corrupt("it is corrupt or its window is too large");
+fn zstd(
+    context: &mut DCtx<'_>,
+    body: &[u8],
+    out: &mut OutputBuffer<'_>,
+) -> Result<u32, CodecError> {
+    let failed = |out: &OutputBuffer<'_>| out.corrupt("it is corrupt or its window is too large");
     context
         .reset(ResetDirective::SessionOnly)
         .map_err(|_| failed(out))?;
@@ -316,7 +324,7 @@ fn zstd(context: &mut DCtx<'_>, body: &[u8], out: &mut Output<'_>) -> Result<u32
     }
 }
 
-fn snappy(body: &[u8], out: &mut Output<'_>) -> Result<u32, CodecError> {
+fn snappy(body: &[u8], out: &mut OutputBuffer<'_>) -> Result<u32, CodecError> {
     let length = snap::raw::decompress_len(body).map_err(|_| out.corrupt("it has no length"))?;
     out.expect(length as u64)?;
     if length as u64 > (body.len() as u64).saturating_mul(SNAPPY_RATIO_MAX) {
@@ -330,7 +338,7 @@ fn snappy(body: &[u8], out: &mut Output<'_>) -> Result<u32, CodecError> {
     }
 }
 
-fn lz4(body: &[u8], out: &mut Output<'_>) -> Result<u32, CodecError> {
+fn lz4(body: &[u8], out: &mut OutputBuffer<'_>) -> Result<u32, CodecError> {
     // The decoder treats the end of input as the end of a frame, so truncation has to be detected
     // first.
     let (mut rest, mut members) = (body, 0);

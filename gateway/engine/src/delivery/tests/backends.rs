@@ -643,9 +643,10 @@ async fn backlog(kind: Kind, bad: u32) -> Duration {
             } else {
                 1000 * i64::from(request + 1)
             },
-            fault: match is_bad {
-                true if fault != Fault::Late || request > 0 => fault,
-                _ => Fault::None,
+            fault: if is_bad && (fault != Fault::Late || request > 0) {
+                fault
+            } else {
+                Fault::None
             },
         }
     };

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 use syntax::Diagnostics;
 
 use super::Engine;
-use crate::graph::{Health, node::Node};
+use crate::graph::{Health, node::GraphNode};
 
 /// The retry interval for a failed change, in case a server has recovered.
 const RETRY: Duration = Duration::from_secs(60);
@@ -18,7 +18,7 @@ impl Engine {
     /// Applies pending changes for the lifetime of the engine.
     pub(super) async fn follow_changes(&self) {
         loop {
-            let waits = self.state.lock().await.nodes.values().any(Node::waits);
+            let waits = self.state.lock().await.nodes.values().any(GraphNode::waits);
             let again = async {
                 if waits {
                     tokio::time::sleep(RETRY).await

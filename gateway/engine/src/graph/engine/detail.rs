@@ -6,7 +6,7 @@ use syntax::{Diagnostics, Evaluator, Value, status};
 use super::{Engine, NodeView, follow::scope};
 use crate::{
     boxed,
-    graph::{Health, node::Node, plan::Kind},
+    graph::{Health, node::GraphNode, plan::BlockKind},
 };
 
 /// The details of a node, in the format of Alloy's web API and without secrets.
@@ -38,11 +38,11 @@ impl Engine {
         let library = &self.rules.library;
         let body = &planned.block.body;
         let arguments = match &planned.kind {
-            Kind::Component(definition) | Kind::Import(definition) => {
+            BlockKind::Component(definition) | BlockKind::Import(definition) => {
                 let evaluator = Evaluator::new(&planned.source, &scope, library);
                 status::body_to_json(body, (definition.arguments)(), &evaluator)
             }
-            Kind::Foreach => status::object_to_json(&planned.listed(&scope, library)),
+            BlockKind::Foreach => status::object_to_json(&planned.listed(&scope, library)),
             _ => {
                 let mut ignored = Diagnostics::default();
                 let values = planned.attributes(body, &scope, library, &mut ignored);
@@ -63,9 +63,9 @@ impl Engine {
 }
 
 /// A node's exports. The value of a `foreach` or an import is internal and not shown.
-fn exports(node: &Node) -> Json {
+fn exports(node: &GraphNode) -> Json {
     match (&node.planned.kind, &node.exports) {
-        (Kind::Foreach | Kind::Import(_), _) => json!([]),
+        (BlockKind::Foreach | BlockKind::Import(_), _) => json!([]),
         (_, Value::Object(exports)) => status::object_to_json(exports),
         _ => json!([]),
     }

@@ -8,10 +8,10 @@ use super::{Engine, Nodes};
 use crate::boxed;
 use crate::graph::{
     Definition, Health,
-    draft::exports_of,
-    export::Published,
-    node::{ComponentSlot, Node},
-    plan::{Kind, Reference},
+    builder::exports_of,
+    export::PublishedExports,
+    node::{ComponentSlot, GraphNode},
+    plan::{BlockKind, NodeReference},
     scope::NodeScope,
 };
 
@@ -25,12 +25,12 @@ impl Engine {
     async fn follow_exports(&self) {
         let mut published = self.published.lock().await;
         while let Some(published) = published.recv().await {
-            self.take(published).await;
+            self.apply_exports(published).await;
         }
     }
 
-    async fn take(&self, published: Published) {
-        let Published {
+    async fn apply_exports(&self, published: PublishedExports) {
+        let PublishedExports {
             id,
             instance,
             exports,
@@ -45,7 +45,7 @@ impl Engine {
         if number != Some(instance) {
             return;
         }
-        if matches!(node.planned.kind, Kind::Import(_)) {
+        if matches!(node.planned.kind, BlockKind::Import(_)) {
             self.offer(node, exports);
         } else if node.exports != exports {
             node.exports = exports;
@@ -54,7 +54,7 @@ impl Engine {
     }
 
     /// Records an import's new content as a pending change.
-    fn offer(&self, node: &mut Node, content: Value) {
+    fn offer(&self, node: &mut GraphNode, content: Value) {
         if node.exports == content {
             // The content has changed back.
             node.candidate = None;
@@ -94,10 +94,10 @@ impl Engine {
         let mut diagnostics = Diagnostics::default();
         let library = &self.rules.library;
         let value = match &planned.kind {
-            Kind::Component(definition) if definition.open.is_none() => {
+            BlockKind::Component(definition) if definition.open.is_none() => {
                 return self.rebuild(nodes, at, definition, &scope);
             }
-            Kind::Argument(given) => {
+            BlockKind::Argument(given) => {
                 let outside = match given {
                     Some(given) => self::scope(nodes, &given.variables, &given.references),
                     None => NodeScope::default(),
@@ -105,26 +105,26 @@ impl Engine {
                 let value = planned.argument(&outside, &scope, library, &mut diagnostics);
                 value.map(|value| Value::object([("value", value)]))
             }
-            Kind::Export => planned.exported(&scope, library, &mut diagnostics),
-            Kind::Instance(exports) => Some(exports_of(exports, |id| {
+            BlockKind::Export => planned.exported(&scope, library, &mut diagnostics),
+            BlockKind::Instance(exports) => Some(exports_of(exports, |id| {
                 nodes.get(id).map(|node| node.exports.clone())
             })),
-            Kind::Foreach => {
+            BlockKind::Foreach => {
                 let values = Value::Object(planned.listed(&scope, library));
                 let node = &mut nodes[at];
                 let differs = node.exports != values;
-                return Ok(self.note(node, differs));
+                return Ok(self.record_change(node, differs));
             }
-            Kind::Import(definition) | Kind::Component(definition) => {
+            BlockKind::Import(definition) | BlockKind::Component(definition) => {
                 let evaluated = planned.evaluate(definition, &scope, library, &mut diagnostics);
                 let Some(arguments) = evaluated.arguments else {
                     return Err(diagnostics.render());
                 };
                 let node = &mut nodes[at];
                 let differs = !node.would_be(&node.planned, &*arguments);
-                return Ok(self.note(node, differs));
+                return Ok(self.record_change(node, differs));
             }
-            Kind::Declare | Kind::Unusable => return Ok(false),
+            BlockKind::Declare | BlockKind::Unusable => return Ok(false),
         };
         let Some(value) = value.filter(|_| !diagnostics.has_errors()) else {
             return Err(diagnostics.render());
@@ -138,7 +138,7 @@ impl Engine {
     }
 
     /// Records whether a node needs a graph change. Its value is unaffected.
-    fn note(&self, node: &mut Node, differs: bool) -> bool {
+    fn record_change(&self, node: &mut GraphNode, differs: bool) -> bool {
         node.stale = differs;
         if differs {
             self.changed.notify_one();
@@ -195,7 +195,7 @@ impl Engine {
 }
 
 /// The scope for expressions over the running nodes.
-pub(super) fn scope(nodes: &Nodes, variables: &Object, references: &[Reference]) -> NodeScope {
+pub(super) fn scope(nodes: &Nodes, variables: &Object, references: &[NodeReference]) -> NodeScope {
     let seen = references.iter().filter_map(|reference| {
         let node = nodes.get(&reference.id)?;
         Some((reference.name.clone(), node.exports.clone()))

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use syntax::{Diagnostic, Diagnostics, SourceFile, Span};
 
-use super::{Engine, NodeKind, Nodes, State};
+use super::{Engine, EngineState, NodeKind, Nodes};
 use crate::boxed;
 use crate::graph::{
-    Health, HealthReport, Part,
-    draft::{Draft, FetchedById, Live, PendingFetch, Prepared, Ready},
-    node::Node,
+    Health, HealthReport, TestRole,
+    builder::{FetchedById, GraphBuilder, PendingFetch, PreparedNode, Ready, RuntimeEnvironment},
+    node::GraphNode,
 };
 
 /// Maximum number of build passes. Each level of nested modules takes one, and fetches that depend
@@ -56,7 +56,7 @@ impl Engine {
         let (mut fetched, mut ready) = (FetchedById::new(), Ready::new());
         for _ in 0..PASSES_MAX {
             let mut state = self.state.lock().await;
-            if waiting.is_some_and(|id| !state.nodes.get(id).is_some_and(Node::waits)) {
+            if waiting.is_some_and(|id| !state.nodes.get(id).is_some_and(GraphNode::waits)) {
                 // The graph has stopped, or the pending change was reverted.
                 return Ok(Reloaded::default());
             }
@@ -71,7 +71,7 @@ impl Engine {
                 });
             }
             drop(state);
-            let new = prepared.into_iter().filter_map(Prepared::into_new);
+            let new = prepared.into_iter().filter_map(PreparedNode::into_new);
             ready = new.map(|node| (node.planned.id.clone(), node)).collect();
             let wanted = wanted.into_iter().map(PendingFetch::fetch);
             fetched.extend(futures::future::join_all(wanted).await);
@@ -82,13 +82,13 @@ impl Engine {
     /// Builds the graph alongside the running one, as far as its fetches have completed.
     fn draft(
         &self,
-        state: &State,
+        state: &EngineState,
         files: &[SourceFile],
         fetched: &FetchedById,
         ready: Ready,
         waiting: Option<&Arc<str>>,
-    ) -> Result<(Vec<Prepared>, Vec<PendingFetch>, Diagnostics), Diagnostics> {
-        let live = Live {
+    ) -> Result<(Vec<PreparedNode>, Vec<PendingFetch>, Diagnostics), Diagnostics> {
+        let live = RuntimeEnvironment {
             running: &state.nodes,
             services: &self.services,
             publisher: &self.publisher,
@@ -99,7 +99,7 @@ impl Engine {
         };
         // Continue after errors, so that all of them are reported at once.
         let _evaluating = self.meters.evaluating();
-        let mut draft = Draft::new(&self.rules, Some(live));
+        let mut draft = GraphBuilder::new(&self.rules, Some(live));
         draft.ready = ready;
         draft.root(&self.prefix, files);
         if draft.wanted.is_empty() && draft.diagnostics.has_errors() {
@@ -118,13 +118,13 @@ impl Engine {
     }
 
     /// Replaces the running graph. This cannot fail.
-    fn swap(&self, state: &mut State, prepared: Vec<Prepared>) -> Reloaded {
+    fn swap(&self, state: &mut EngineState, prepared: Vec<PreparedNode>) -> Reloaded {
         let mut old = std::mem::take(&mut state.nodes);
         let mut reloaded = Reloaded::default();
         state.nodes.reserve(prepared.len());
         for prepared in prepared {
             let node = match prepared {
-                Prepared::Kept(planned, content) => {
+                PreparedNode::Kept(planned, content) => {
                     let Some(mut node) = old.swap_remove(&planned.id) else {
                         continue;
                     };
@@ -138,7 +138,7 @@ impl Engine {
                     reloaded.kept += 1;
                     node
                 }
-                Prepared::New(mut node) => {
+                PreparedNode::New(mut node) => {
                     let id = node.planned.id.clone();
                     let mut predecessor = old.swap_remove(&id);
                     match predecessor {
@@ -149,12 +149,12 @@ impl Engine {
                     predecessor = predecessor.or_else(|| state.leaving.take_back(&id));
                     let predecessor = predecessor.and_then(|mut old| old.take_task());
                     match self.part(&node) {
-                        Part::Runs => node.start(predecessor, self.stop_deadline),
-                        part => node.stand(part == Part::Serves),
+                        TestRole::Runs => node.start(predecessor, self.stop_deadline),
+                        part => node.stand(part == TestRole::Serves),
                     }
                     *node
                 }
-                Prepared::Value(planned, exports) => {
+                PreparedNode::Value(planned, exports) => {
                     // A component may have had this ID before.
                     let present = old.swap_remove(&planned.id);
                     let health = present.as_ref().map(|node| node.health.clone());
@@ -163,7 +163,7 @@ impl Engine {
                         self.leaving.spawn(present.stop(self.stop_deadline));
                     }
                     let health = health.unwrap_or_else(HealthReport::new);
-                    Node::value(planned, exports, health)
+                    GraphNode::value(planned, exports, health)
                 }
             };
             state.nodes.insert(node.planned.id.clone(), node);

@@ -2,8 +2,8 @@
 
 mod change;
 mod detail;
+mod draining;
 mod follow;
-mod leaving;
 mod load;
 mod values;
 mod view;
@@ -23,20 +23,20 @@ use tokio_util::task::TaskTracker;
 
 pub use detail::NodeDetail;
 pub use load::Reloaded;
-pub use values::{NodeValues, Written};
+pub use values::{BlockSource, NodeValues};
 pub use view::{NodeKind, NodeView};
 
 use super::{
-    ComponentRegistry, Part, Port, Stability, TestMode,
-    draft::Draft,
-    export::{Published, Publisher},
-    meters::Meters,
-    node::Node,
-    plan::Rules,
-    supervise::Start,
+    ComponentRegistry, Port, Stability, TestMode, TestRole,
+    builder::GraphBuilder,
+    export::{ExportPublisher, PublishedExports},
+    metrics::EngineMetrics,
+    node::GraphNode,
+    plan::PlanSettings,
+    supervise::StartState,
 };
 use crate::{batch::Consumer, boxed, services::Services};
-use leaving::{Leaving, in_turn, owed};
+use draining::{DrainingComponents, in_turn, pending_queues};
 
 /// How long a load waits for its components to start. A listener opens or fails well within this
 /// time.
@@ -54,11 +54,11 @@ const DRAIN_INTERVAL: Duration = Duration::from_millis(100);
 /// have a prefix on their IDs.
 #[derive(Debug)]
 pub struct Engine {
-    rules: Rules,
+    rules: PlanSettings,
     /// The prefix of its node IDs; empty for the main graph.
     prefix: Arc<str>,
     services: Services,
-    state: Mutex<State>,
+    state: Mutex<EngineState>,
     /// Held for a whole graph change, during which the state remains readable.
     changing: Mutex<()>,
     /// Notified when a graph change is pending that no reload triggered.
@@ -70,23 +70,23 @@ pub struct Engine {
     drain_timeout: Duration,
     /// How long the drain waits for a component that delivers nothing.
     stall_timeout: Option<Duration>,
-    meters: Meters,
-    publisher: Publisher,
-    published: Mutex<mpsc::UnboundedReceiver<Published>>,
+    meters: EngineMetrics,
+    publisher: ExportPublisher,
+    published: Mutex<mpsc::UnboundedReceiver<PublishedExports>>,
     /// Set under `corten test`.
     test_mode: Option<TestMode>,
 }
 
 /// The running nodes and their source files.
 #[derive(Debug, Default)]
-struct State {
+struct EngineState {
     files: Arc<[SourceFile]>,
     nodes: Nodes,
-    leaving: Leaving,
+    leaving: DrainingComponents,
 }
 
 /// Nodes in dependency order.
-pub(super) type Nodes = IndexMap<Arc<str>, Node>;
+pub(super) type Nodes = IndexMap<Arc<str>, GraphNode>;
 
 impl Engine {
     /// Creates an engine with an empty graph.
@@ -95,17 +95,17 @@ impl Engine {
         stability: Stability,
         services: Services,
     ) -> Self {
-        let rules = Rules {
+        let rules = PlanSettings {
             vocabulary: vocabulary.into(),
             stability,
             library: standard_library(),
         };
-        let meters = Meters::new(services.metrics(), Arc::default());
+        let meters = EngineMetrics::new(services.metrics(), Arc::default());
         Self::of(rules, meters, services)
     }
 
-    fn of(rules: Rules, meters: Meters, services: Services) -> Self {
-        let (publisher, published) = Publisher::new(meters.waiting().clone());
+    fn of(rules: PlanSettings, meters: EngineMetrics, services: Services) -> Self {
+        let (publisher, published) = ExportPublisher::new(meters.waiting().clone());
         Self {
             rules,
             prefix: meters.graph().clone(),
@@ -178,12 +178,12 @@ impl Engine {
         library: &Library,
         files: &[SourceFile],
     ) -> Diagnostics {
-        let rules = Rules {
+        let rules = PlanSettings {
             vocabulary: vocabulary.into(),
             stability,
             library: library.clone(),
         };
-        let mut draft = Draft::new(&rules, None);
+        let mut draft = GraphBuilder::new(&rules, None);
         draft.root("", files);
         draft.diagnostics
     }
@@ -194,11 +194,15 @@ impl Engine {
     pub async fn settle(&self) {
         let watches: Vec<_> = {
             let state = self.state.lock().await;
-            state.nodes.values().filter_map(Node::start_watch).collect()
+            state
+                .nodes
+                .values()
+                .filter_map(GraphNode::start_watch)
+                .collect()
         };
         let settled = watches.into_iter().map(|mut start| async move {
             // An error means that the component is gone.
-            let _ = start.wait_for(|start| *start != Start::Pending).await;
+            let _ = start.wait_for(|start| *start != StartState::Pending).await;
         });
         let _ = tokio::time::timeout(SETTLE_MAX, futures::future::join_all(settled)).await;
     }
@@ -207,9 +211,9 @@ impl Engine {
     #[boxed]
     pub async fn not_started(&self) -> Vec<String> {
         let state = self.state.lock().await;
-        let failed = |node: &Node| match &*node.start_watch()?.borrow() {
-            Start::Failed(reason) => Some(format!("{}: {reason}", node.planned.id)),
-            Start::Pending | Start::Done => None,
+        let failed = |node: &GraphNode| match &*node.start_watch()?.borrow() {
+            StartState::Failed(reason) => Some(format!("{}: {reason}", node.planned.id)),
+            StartState::Pending | StartState::Done => None,
         };
         state.nodes.values().filter_map(failed).collect()
     }
@@ -224,7 +228,7 @@ impl Engine {
         if !self.drain_timeout.is_zero() {
             self.services.shutdown().begin_drain();
         }
-        let State { nodes, leaving, .. } = std::mem::take(&mut *self.state.lock().await);
+        let EngineState { nodes, leaving, .. } = std::mem::take(&mut *self.state.lock().await);
         self.meters.running(Vec::new());
         let stops = in_turn(nodes)
             .into_iter()
@@ -255,7 +259,7 @@ impl Engine {
         let paused = self.services.ledger().halted();
         let (mut least, mut progressed) = (u64::MAX, Instant::now());
         while began.elapsed() < timeout {
-            let queues = owed(&self.services, component).into_iter();
+            let queues = pending_queues(&self.services, component).into_iter();
             let running = queues.filter(|(destination, _)| paused.halt(destination).is_none());
             let pending: u64 = running.map(|(_, items)| items).sum();
             if pending < least {
@@ -275,12 +279,12 @@ impl Engine {
     }
 
     /// A node's behaviour, which differs only in test mode.
-    fn part(&self, node: &Node) -> Part {
+    fn part(&self, node: &GraphNode) -> TestRole {
         let test_mode = self.test_mode.as_ref();
-        test_mode.map_or(Part::Runs, |it| (it.part)(&node.planned.name()))
+        test_mode.map_or(TestRole::Runs, |it| (it.part)(&node.planned.name()))
     }
 
-    /// Redirects the input of a component that is only built ([`Part::Stands`]).
+    /// Redirects the input of a component that is only built ([`TestRole::Stands`]).
     #[boxed]
     pub async fn stand_in(&self, id: &str, consumer: Arc<dyn Consumer>) {
         let state = self.state.lock().await;

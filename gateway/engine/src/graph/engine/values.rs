@@ -29,7 +29,7 @@ pub struct NodeValues {
 
 /// The source of a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct BlockSource {
     /// The file name, as shown in messages.
     pub file: String,
     /// The first line, starting at 1.
@@ -38,7 +38,7 @@ pub struct Written {
     pub text: String,
 }
 
-impl Written {
+impl BlockSource {
     fn new(planned: &PlannedNode) -> Self {
         let (source, span) = (&planned.source, planned.block.span);
         Self {
@@ -76,20 +76,20 @@ impl Engine {
 
     /// The source of a component's block.
     #[boxed]
-    pub async fn block(&self, id: &str) -> Option<Written> {
+    pub async fn block(&self, id: &str) -> Option<BlockSource> {
         let state = self.state.lock().await;
         let planned = &state.nodes.get(id)?.planned;
-        Some(Written::new(planned))
+        Some(BlockSource::new(planned))
     }
 
     /// The sources of the other blocks in a component's module, including declarations.
     #[boxed]
-    pub async fn sibling_blocks(&self, id: &str) -> Vec<Written> {
+    pub async fn sibling_blocks(&self, id: &str) -> Vec<BlockSource> {
         let state = self.state.lock().await;
         let nodes = state.nodes.values().map(|node| &node.planned);
         let beside =
             nodes.filter(|planned| *planned.id != *id && parent(&planned.id) == parent(id));
-        beside.map(Written::new).collect()
+        beside.map(BlockSource::new).collect()
     }
 
     /// Resolves a prefix of `names` in a component's scope, and returns its value and length. It

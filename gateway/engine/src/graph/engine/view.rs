@@ -14,10 +14,10 @@ use crate::{
     boxed,
     graph::{
         Health, TargetsDown,
-        definition::Label,
+        definition::LabelRequirement,
         module::{local, parent},
-        node::Node,
-        plan::Kind,
+        node::GraphNode,
+        plan::BlockKind,
     },
 };
 
@@ -91,7 +91,7 @@ impl Engine {
     #[boxed]
     pub async fn targets_down(&self) -> Vec<(Arc<str>, TargetsDown)> {
         let state = self.state.lock().await;
-        let down = |(id, node): (&Arc<str>, &Node)| {
+        let down = |(id, node): (&Arc<str>, &GraphNode)| {
             Some((id.clone(), node.work.as_ref()?.instance.targets_down()?))
         };
         state.nodes.iter().filter_map(down).collect()
@@ -105,11 +105,11 @@ impl Engine {
             let kind = kind(node)?;
             Some((node, kind))
         });
-        let shown: Vec<(&Node, NodeKind)> = shown.collect();
+        let shown: Vec<(&GraphNode, NodeKind)> = shown.collect();
         let ids: BTreeSet<&str> = shown.iter().map(|(node, _)| &*node.planned.id).collect();
         let mut users: HashMap<&str, Vec<String>> = HashMap::new();
         let beside =
-            |node: &Node, id: &str| parent(id) == parent(&node.planned.id) && ids.contains(id);
+            |node: &GraphNode, id: &str| parent(id) == parent(&node.planned.id) && ids.contains(id);
         for (node, _) in &shown {
             for reference in &node.planned.references {
                 if beside(node, &reference.id) {
@@ -120,7 +120,7 @@ impl Engine {
         }
         let mut edges = edges(&shown);
         let spaces: BTreeSet<&str> = ids.iter().map(|id| parent(id)).collect();
-        let view = |(node, kind): &(&Node, NodeKind)| NodeView {
+        let view = |(node, kind): &(&GraphNode, NodeKind)| NodeView {
             id: node.planned.id.clone(),
             kind: *kind,
             name: node.planned.name(),
@@ -159,8 +159,8 @@ impl Engine {
 
 /// The data flow edges by source ID. Data flows to a referenced receiver, and from any other
 /// referenced value, such as a list of targets.
-fn edges<'a>(shown: &[(&'a Node, NodeKind)]) -> HashMap<&'a str, Vec<String>> {
-    let nodes: HashMap<&str, &'a Node> = shown
+fn edges<'a>(shown: &[(&'a GraphNode, NodeKind)]) -> HashMap<&'a str, Vec<String>> {
+    let nodes: HashMap<&str, &'a GraphNode> = shown
         .iter()
         .map(|(node, _)| (&*node.planned.id, *node))
         .collect();
@@ -199,7 +199,7 @@ fn edges<'a>(shown: &[(&'a Node, NodeKind)]) -> HashMap<&'a str, Vec<String>> {
 }
 
 /// Whether an export is a receiver, or `None` if there is no such export.
-fn takes_data(node: &Node, export: &str) -> Option<bool> {
+fn takes_data(node: &GraphNode, export: &str) -> Option<bool> {
     if let Some(definition) = node.planned.definition() {
         let field = (definition.exports)().field(export)?;
         return Some(SINKS.contains(&field.type_name.as_str()));
@@ -218,24 +218,26 @@ fn takes_data(node: &Node, export: &str) -> Option<bool> {
 }
 
 /// The kind of a node, or `None` if the API does not list it.
-pub(super) fn kind(node: &Node) -> Option<NodeKind> {
+pub(super) fn kind(node: &GraphNode) -> Option<NodeKind> {
     match &node.planned.kind {
-        Kind::Component(definition) => Some(match definition.label {
-            Label::Required => NodeKind::Component,
-            Label::None => NodeKind::Block,
+        BlockKind::Component(definition) => Some(match definition.label {
+            LabelRequirement::Required => NodeKind::Component,
+            LabelRequirement::None => NodeKind::Block,
         }),
-        Kind::Import(_) => Some(NodeKind::Import),
-        Kind::Instance(_) | Kind::Foreach => Some(NodeKind::Custom),
-        Kind::Argument(_) | Kind::Export | Kind::Declare | Kind::Unusable => None,
+        BlockKind::Import(_) => Some(NodeKind::Import),
+        BlockKind::Instance(_) | BlockKind::Foreach => Some(NodeKind::Custom),
+        BlockKind::Argument(_) | BlockKind::Export | BlockKind::Declare | BlockKind::Unusable => {
+            None
+        }
     }
 }
 
 /// The IDs of the modules in a node: one for a custom component, and one per item for a `foreach`.
-fn modules(node: &Node, spaces: &BTreeSet<&str>) -> Vec<Arc<str>> {
+fn modules(node: &GraphNode, spaces: &BTreeSet<&str>) -> Vec<Arc<str>> {
     let id = &node.planned.id;
     match node.planned.kind {
-        Kind::Instance(_) => vec![id.clone()],
-        Kind::Foreach => spaces
+        BlockKind::Instance(_) => vec![id.clone()],
+        BlockKind::Foreach => spaces
             .range::<&str, _>(&**id..)
             .take_while(|space| space.starts_with(&**id))
             .filter(|space| parent(space) == &**id)

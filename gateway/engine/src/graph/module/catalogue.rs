@@ -5,13 +5,13 @@ use std::{collections::HashMap, sync::Arc};
 
 use syntax::{Object, ast::BlockName};
 
-use super::{Declare, ModuleScope};
+use super::{DeclareBlock, ModuleScope};
 
 /// Custom components by name.
 #[derive(Debug)]
 pub(in crate::graph) struct Catalogue<'a> {
     outer: Option<&'a Self>,
-    declares: HashMap<String, Arc<Declare>>,
+    declares: HashMap<String, Arc<DeclareBlock>>,
     /// Imported modules by namespace; `None` until the import is available.
     imports: HashMap<String, Option<Arc<Catalogue<'static>>>>,
     /// The variables available to instances of its components.
@@ -23,7 +23,7 @@ pub(in crate::graph) struct Catalogue<'a> {
 /// The result of looking up a block name.
 pub(in crate::graph) enum CatalogueLookup<'a> {
     /// The custom component, and the catalogue that its body uses.
-    Declare(&'a Arc<Declare>, &'a Catalogue<'a>),
+    Declare(&'a Arc<DeclareBlock>, &'a Catalogue<'a>),
     /// A component of a module that could not be read, or that validation does not fetch.
     Unread,
     /// No such component. Holds the names that exist.
@@ -34,7 +34,7 @@ impl<'a> Catalogue<'a> {
     /// Creates the catalogue of a scope.
     pub(in crate::graph) fn new(
         space: &ModuleScope<'a>,
-        declares: HashMap<String, Arc<Declare>>,
+        declares: HashMap<String, Arc<DeclareBlock>>,
         namespaces: impl IntoIterator<Item = String>,
     ) -> Self {
         Self {
@@ -62,7 +62,7 @@ impl<'a> Catalogue<'a> {
     }
 
     /// The custom components declared in this scope.
-    pub(in crate::graph) fn declares(&self) -> impl Iterator<Item = &Arc<Declare>> {
+    pub(in crate::graph) fn declares(&self) -> impl Iterator<Item = &Arc<DeclareBlock>> {
         self.declares.values()
     }
 

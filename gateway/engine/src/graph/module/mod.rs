@@ -16,38 +16,38 @@ use syntax::{
 pub(super) use catalogue::{Catalogue, CatalogueLookup};
 pub(super) use space::{ModuleScope, Names, ScopeKind, join, local, parent};
 
-use super::plan::Reference;
+use super::plan::NodeReference;
 
 /// A block and its source file.
 #[derive(Clone, Debug)]
-pub(super) struct Located {
+pub(super) struct LocatedBlock {
     pub(super) source: SourceFile,
     pub(super) block: Arc<Block>,
 }
 
 /// A `declare` block, which defines a custom component.
 #[derive(Debug)]
-pub(super) struct Declare {
+pub(super) struct DeclareBlock {
     pub(super) block: Arc<Block>,
     /// The blocks in its body.
-    pub(super) blocks: Vec<Located>,
+    pub(super) blocks: Vec<LocatedBlock>,
     /// Whether it has an instance, in which case it is validated there.
     used: AtomicBool,
 }
 
 /// The arguments that an instance passes to a custom component.
 #[derive(Debug)]
-pub(super) struct Given {
+pub(super) struct InstanceArguments {
     /// The instance's block.
-    pub(super) at: Located,
+    pub(super) at: LocatedBlock,
     /// The variables visible to the instance's expressions.
     pub(super) variables: Object,
-    pub(super) references: Vec<Reference>,
+    pub(super) references: Vec<NodeReference>,
 }
 
-impl Declare {
+impl DeclareBlock {
     /// Reads a `declare` block.
-    pub(super) fn new(at: &Located, diagnostics: &mut Diagnostics) -> Self {
+    pub(super) fn new(at: &LocatedBlock, diagnostics: &mut Diagnostics) -> Self {
         let body = at.block.body.clone();
         Self {
             block: at.block.clone(),
@@ -58,8 +58,8 @@ impl Declare {
 
     /// The labels of its `argument` or `export` blocks.
     pub(super) fn labels<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        let named = move |at: &&Located| at.block.name.dotted() == name;
-        let label = |at: &'a Located| Some(at.block.label.as_ref()?.text.as_str());
+        let named = move |at: &&LocatedBlock| at.block.name.dotted() == name;
+        let label = |at: &'a LocatedBlock| Some(at.block.label.as_ref()?.text.as_str());
         self.blocks.iter().filter(named).filter_map(label)
     }
 
@@ -78,11 +78,11 @@ pub(super) fn blocks(
     source: &SourceFile,
     body: Body,
     diagnostics: &mut Diagnostics,
-) -> Vec<Located> {
+) -> Vec<LocatedBlock> {
     let mut blocks = Vec::new();
     for statement in body.statements {
         match statement {
-            Statement::Block(block) => blocks.push(Located {
+            Statement::Block(block) => blocks.push(LocatedBlock {
                 source: source.clone(),
                 block: Arc::new(block),
             }),

@@ -8,7 +8,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use syntax::Object;
 
-use super::{Catalogue, Given};
+use super::{Catalogue, InstanceArguments};
 
 /// Maps the names in expressions to node IDs.
 pub(in crate::graph) type Names = HashMap<Arc<str>, Arc<str>>;
@@ -43,7 +43,7 @@ pub(in crate::graph) struct ModuleScope<'a> {
     /// The custom components of the enclosing scopes.
     pub(in crate::graph) catalogue: Option<&'a Catalogue<'a>>,
     /// The instance that supplies its arguments.
-    pub(in crate::graph) given: Option<Arc<Given>>,
+    pub(in crate::graph) given: Option<Arc<InstanceArguments>>,
     /// The evaluated arguments, or `None` during validation without an instance.
     pub(in crate::graph) values: Option<Object>,
     /// Whether its components' metrics are exposed.

@@ -4,11 +4,11 @@ use std::{collections::HashMap, sync::Arc};
 
 use syntax::{Diagnostic, Diagnostics, did_you_mean};
 
-use super::{Kind, Rules};
+use super::{BlockKind, PlanSettings};
 use crate::graph::{
     Definition, Stability,
-    definition::Label,
-    module::{Catalogue, CatalogueLookup, Declare, Located, ModuleScope, ScopeKind},
+    definition::LabelRequirement,
+    module::{Catalogue, CatalogueLookup, DeclareBlock, LocatedBlock, ModuleScope, ScopeKind},
 };
 
 const FOREACH_STABILITY: Stability = Stability::Experimental;
@@ -16,12 +16,12 @@ const FOREACH_STABILITY: Stability = Stability::Experimental;
 /// Builds a scope's catalogue, and marks the blocks that are declarations.
 pub(super) fn catalogue<'a>(
     space: &ModuleScope<'a>,
-    blocks: &[Located],
-    rules: &Rules,
+    blocks: &[LocatedBlock],
+    rules: &PlanSettings,
     diagnostics: &mut Diagnostics,
 ) -> (Vec<bool>, Catalogue<'a>) {
     let mut declares = HashMap::new();
-    let mut namespaces: HashMap<String, &Located> = HashMap::new();
+    let mut namespaces: HashMap<String, &LocatedBlock> = HashMap::new();
     let mut found = Vec::with_capacity(blocks.len());
     for at in blocks {
         let name = at.block.name.dotted();
@@ -29,7 +29,7 @@ pub(super) fn catalogue<'a>(
         let mut declared = false;
         if let Some(label) = label {
             if name == "declare" && label != "declare" {
-                let declare = Arc::new(Declare::new(at, diagnostics));
+                let declare = Arc::new(DeclareBlock::new(at, diagnostics));
                 // A duplicate is reported elsewhere.
                 declares.entry(label).or_insert(declare);
                 declared = true;
@@ -55,14 +55,14 @@ pub(super) fn catalogue<'a>(
 
 /// Whether a block is an import, including one that only Alloy supports, whose content is then
 /// unknown.
-fn is_import(name: &str, rules: &Rules) -> bool {
+fn is_import(name: &str, rules: &PlanSettings) -> bool {
     match definition(name, rules) {
         Some(definition) => definition.is_import(),
         None => name.starts_with("import.") && rules.vocabulary.known(name).is_some(),
     }
 }
 
-fn definition(name: &str, rules: &Rules) -> Option<&'static Definition> {
+fn definition(name: &str, rules: &PlanSettings) -> Option<&'static Definition> {
     rules.vocabulary.definition(name)
 }
 
@@ -70,9 +70,9 @@ fn definition(name: &str, rules: &Rules) -> Option<&'static Definition> {
 pub(super) fn kind(
     space: &ModuleScope<'_>,
     catalogue: &Catalogue<'_>,
-    at: &Located,
-    rules: &Rules,
-) -> Result<Kind, Diagnostic> {
+    at: &LocatedBlock,
+    rules: &PlanSettings,
+) -> Result<BlockKind, Diagnostic> {
     let block = &at.block;
     let name = block.name.dotted();
     let refuse = |message: String| Err(Diagnostic::error(&at.source, block.header(), message));
@@ -99,15 +99,15 @@ pub(super) fn kind(
             ));
         }
         "argument" | "export" | "foreach" if block.label.is_none() => return unlabelled(),
-        "argument" => return Ok(Kind::Argument(space.given.clone())),
-        "export" => return Ok(Kind::Export),
+        "argument" => return Ok(BlockKind::Argument(space.given.clone())),
+        "export" => return Ok(BlockKind::Export),
         "foreach" => {
             allow("block", &name, FOREACH_STABILITY, at, rules)?;
-            return Ok(Kind::Foreach);
+            return Ok(BlockKind::Foreach);
         }
         _ => {}
     }
-    let is_block = definition.is_some_and(|definition| definition.label == Label::None);
+    let is_block = definition.is_some_and(|definition| definition.label == LabelRequirement::None);
     if !is_block && !is_import && catalogue.has(&block.name.parts[0].text) {
         return custom(catalogue, at);
     }
@@ -118,10 +118,14 @@ pub(super) fn kind(
     };
     allow("component", &name, definition.stability, at, rules)?;
     match (&block.label, definition.label) {
-        (None, Label::Required) if is_import => unlabelled(),
-        (None, Label::Required) => refuse(format!("component {name:?} must have a label")),
-        (Some(_), Label::None) => refuse(format!("block {name:?} does not take a label")),
-        (None, Label::None) if space.kind != ScopeKind::Root => {
+        (None, LabelRequirement::Required) if is_import => unlabelled(),
+        (None, LabelRequirement::Required) => {
+            refuse(format!("component {name:?} must have a label"))
+        }
+        (Some(_), LabelRequirement::None) => {
+            refuse(format!("block {name:?} does not take a label"))
+        }
+        (None, LabelRequirement::None) if space.kind != ScopeKind::Root => {
             let place = match space.kind {
                 ScopeKind::Template => "a foreach",
                 ScopeKind::Isolated => "a remote configuration",
@@ -129,13 +133,13 @@ pub(super) fn kind(
             };
             refuse(format!("block {name:?} is not allowed in {place}"))
         }
-        _ if is_import => Ok(Kind::Import(definition)),
-        _ => Ok(Kind::Component(definition)),
+        _ if is_import => Ok(BlockKind::Import(definition)),
+        _ => Ok(BlockKind::Component(definition)),
     }
 }
 
 /// An instance of a custom component.
-fn custom(catalogue: &Catalogue<'_>, at: &Located) -> Result<Kind, Diagnostic> {
+fn custom(catalogue: &Catalogue<'_>, at: &LocatedBlock) -> Result<BlockKind, Diagnostic> {
     let (block, name) = (&at.block, at.block.name.dotted());
     if block.label.is_none() {
         let message = format!("component {name:?} must have a label");
@@ -147,11 +151,11 @@ fn custom(catalogue: &Catalogue<'_>, at: &Located) -> Result<Kind, Diagnostic> {
     {
         return Err(undefined(at, &known));
     }
-    Ok(Kind::Instance(Vec::new()))
+    Ok(BlockKind::Instance(Vec::new()))
 }
 
 /// The error for an undeclared custom component.
-pub(in crate::graph) fn undefined(at: &Located, known: &[String]) -> Diagnostic {
+pub(in crate::graph) fn undefined(at: &LocatedBlock, known: &[String]) -> Diagnostic {
     let name = at.block.name.dotted();
     let message = format!("cannot find the definition of component name {name:?}");
     let error = Diagnostic::error(&at.source, at.block.header(), message);
@@ -172,8 +176,8 @@ fn allow(
     what: &str,
     name: &str,
     stability: Stability,
-    at: &Located,
-    rules: &Rules,
+    at: &LocatedBlock,
+    rules: &PlanSettings,
 ) -> Result<(), Diagnostic> {
     if stability >= rules.stability {
         return Ok(());

@@ -16,12 +16,12 @@ pub(super) use resolve::split_template;
 
 use super::{
     ComponentRegistry, Definition, Stability,
-    module::{Catalogue, Given, Located, ModuleScope, Names, join},
+    module::{Catalogue, InstanceArguments, LocatedBlock, ModuleScope, Names, join},
 };
 
 /// Settings shared by all configurations of a process.
 #[derive(Clone, Debug)]
-pub(super) struct Rules {
+pub(super) struct PlanSettings {
     pub(super) vocabulary: ComponentRegistry,
     pub(super) stability: Stability,
     pub(super) library: Library,
@@ -29,7 +29,7 @@ pub(super) struct Rules {
 
 /// A planned scope.
 #[derive(Debug)]
-pub(super) struct Plan<'a> {
+pub(super) struct ScopePlan<'a> {
     /// The nodes in dependency order.
     pub(super) nodes: Vec<PlannedNode>,
     /// The available custom components.
@@ -42,33 +42,33 @@ pub(super) struct Plan<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct PlannedNode {
     pub(super) id: Arc<str>,
-    pub(super) kind: Kind,
+    pub(super) kind: BlockKind,
     pub(super) source: SourceFile,
     pub(super) block: Arc<Block>,
     /// The variables visible to its expressions.
     pub(super) variables: Object,
     /// The nodes that its expressions reference.
-    pub(super) references: Vec<Reference>,
+    pub(super) references: Vec<NodeReference>,
     /// Whether its metrics are exposed.
     pub(super) measured: bool,
 }
 
 /// A reference to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Reference {
+pub(super) struct NodeReference {
     pub(super) name: Arc<str>,
     pub(super) id: Arc<str>,
 }
 
 /// The kind of a block.
 #[derive(Clone, Debug)]
-pub(super) enum Kind {
+pub(super) enum BlockKind {
     /// A component or configuration block from the registry.
     Component(&'static Definition),
     /// A module import from the registry.
     Import(&'static Definition),
     /// An argument of a custom component, and the instance that supplies it.
-    Argument(Option<Arc<Given>>),
+    Argument(Option<Arc<InstanceArguments>>),
     /// An export of a custom component.
     Export,
     /// The definition of a custom component.
@@ -84,9 +84,9 @@ pub(super) enum Kind {
 impl PlannedNode {
     /// The IDs of its dependencies.
     pub(super) fn needs(&self) -> impl Iterator<Item = &Arc<str>> {
-        let (references, exports): (&[Reference], &[Arc<str>]) = match &self.kind {
-            Kind::Instance(exports) => (&[], exports),
-            Kind::Argument(Some(given)) => (&given.references, &[]),
+        let (references, exports): (&[NodeReference], &[Arc<str>]) = match &self.kind {
+            BlockKind::Instance(exports) => (&[], exports),
+            BlockKind::Argument(Some(given)) => (&given.references, &[]),
             _ => (&self.references, &[]),
         };
         references
@@ -112,25 +112,25 @@ impl PlannedNode {
     }
 }
 
-impl<'a> Plan<'a> {
+impl<'a> ScopePlan<'a> {
     /// Plans the blocks of a scope.
     pub(super) fn new(
         space: &ModuleScope<'a>,
-        blocks: &[Located],
-        rules: &Rules,
+        blocks: &[LocatedBlock],
+        rules: &PlanSettings,
         diagnostics: &mut Diagnostics,
     ) -> Self {
         let (declares, catalogue) = identify::catalogue(space, blocks, rules, diagnostics);
         let mut nodes = Vec::with_capacity(blocks.len());
         for (at, declares) in blocks.iter().zip(declares) {
             let kind = if declares {
-                Ok(Kind::Declare)
+                Ok(BlockKind::Declare)
             } else {
                 identify::kind(space, &catalogue, at, rules)
             };
             let kind = kind.unwrap_or_else(|refusal| {
                 diagnostics.push(refusal);
-                Kind::Unusable
+                BlockKind::Unusable
             });
             nodes.push(PlannedNode {
                 id: join(&space.id, &at.block.id()),
@@ -176,7 +176,7 @@ fn in_dependency_order(
     needs: &[Vec<usize>],
     diagnostics: &mut Diagnostics,
 ) -> Vec<PlannedNode> {
-    let found = order::Order::of(needs);
+    let found = order::TopologicalOrder::of(needs);
     for cycle in &found.cycles {
         let names: Vec<String> = cycle.iter().map(|at| nodes[*at].block.id()).collect();
         let message = match names.as_slice() {

@@ -2,19 +2,19 @@
 
 /// The result of a topological sort.
 #[derive(Debug, Default)]
-pub(super) struct Order {
+pub(super) struct TopologicalOrder {
     /// Node indices, each after its dependencies unless they form a cycle.
     pub(super) order: Vec<usize>,
     /// Each cycle once.
     pub(super) cycles: Vec<Vec<usize>>,
 }
 
-impl Order {
+impl TopologicalOrder {
     /// Sorts nodes, given the dependencies of each.
     pub(super) fn of(targets: &[Vec<usize>]) -> Self {
-        let mut search = Search {
+        let mut search = DepthFirstSearch {
             targets,
-            state: vec![State::New; targets.len()],
+            state: vec![VisitState::New; targets.len()],
             found: Self::default(),
         };
         for start in 0..targets.len() {
@@ -25,41 +25,41 @@ impl Order {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum State {
+enum VisitState {
     New,
     Open,
     Done,
 }
 
 /// An iterative depth-first search, because a long dependency chain could overflow the stack.
-struct Search<'a> {
+struct DepthFirstSearch<'a> {
     targets: &'a [Vec<usize>],
-    state: Vec<State>,
-    found: Order,
+    state: Vec<VisitState>,
+    found: TopologicalOrder,
 }
 
-impl Search<'_> {
+impl DepthFirstSearch<'_> {
     fn visit(&mut self, start: usize) {
-        if self.state[start] != State::New {
+        if self.state[start] != VisitState::New {
             return;
         }
         let mut path = vec![(start, 0)];
-        self.state[start] = State::Open;
+        self.state[start] = VisitState::Open;
         while let Some((at, next)) = path.last_mut() {
             let Some(&target) = self.targets[*at].get(*next) else {
-                self.state[*at] = State::Done;
+                self.state[*at] = VisitState::Done;
                 self.found.order.push(*at);
                 path.pop();
                 continue;
             };
             *next += 1;
             match self.state[target] {
-                State::Done => {}
-                State::New => {
-                    self.state[target] = State::Open;
+                VisitState::Done => {}
+                VisitState::New => {
+                    self.state[target] = VisitState::Open;
                     path.push((target, 0));
                 }
-                State::Open => {
+                VisitState::Open => {
                     let from = path
                         .iter()
                         .position(|(node, _)| *node == target)

@@ -9,7 +9,7 @@ use syntax::{
     stdlib::Library,
 };
 
-use super::{Kind, PlannedNode, Reference};
+use super::{BlockKind, NodeReference, PlannedNode};
 use crate::graph::module::{ModuleScope, Names, ScopeKind};
 
 /// Blocks whose bodies are separate scopes.
@@ -27,7 +27,10 @@ pub(super) fn names(space: &ModuleScope<'_>, nodes: &[PlannedNode]) -> Names {
     let nameable = |node: &&PlannedNode| {
         matches!(
             node.kind,
-            Kind::Component(_) | Kind::Argument(_) | Kind::Instance(_) | Kind::Unusable
+            BlockKind::Component(_)
+                | BlockKind::Argument(_)
+                | BlockKind::Instance(_)
+                | BlockKind::Unusable
         )
     };
     for node in nodes.iter().filter(nameable) {
@@ -43,7 +46,7 @@ pub(super) fn references(
     library: &Library,
     diagnostics: &mut Diagnostics,
 ) -> Vec<Vec<usize>> {
-    let custom = Custom::of(nodes);
+    let custom = DeclarationIndex::of(nodes);
     let places: HashMap<Arc<str>, usize> = nodes
         .iter()
         .enumerate()
@@ -54,15 +57,17 @@ pub(super) fn references(
         let mut needed = Vec::new();
         match &node.kind {
             // Its body is planned per instance; only cycles are detected here.
-            Kind::Declare => custom.in_body(&node.block.body, &mut needed),
+            BlockKind::Declare => custom.in_body(&node.block.body, &mut needed),
             // Its unresolved references are still reported.
-            Kind::Unusable if SCOPED.contains(&node.name().as_str()) => {}
-            Kind::Unusable => drop(resolve(node, &node.block.body, names, library, diagnostics)),
-            Kind::Foreach => {
+            BlockKind::Unusable if SCOPED.contains(&node.name().as_str()) => {}
+            BlockKind::Unusable => {
+                drop(resolve(node, &node.block.body, names, library, diagnostics))
+            }
+            BlockKind::Foreach => {
                 custom.in_body(&node.block.body, &mut needed);
                 node.references = foreach(node, names, library, diagnostics);
             }
-            Kind::Instance(_) => {
+            BlockKind::Instance(_) => {
                 needed.extend(custom.place(&node.block));
                 node.references = resolve(node, &node.block.body, names, library, diagnostics);
             }
@@ -83,7 +88,7 @@ fn resolve(
     names: &Names,
     library: &Library,
     diagnostics: &mut Diagnostics,
-) -> Vec<Reference> {
+) -> Vec<NodeReference> {
     let (mut found, lost) = find(node, body, names, library, diagnostics);
     found.extend(lost);
     found
@@ -96,8 +101,8 @@ fn find(
     names: &Names,
     library: &Library,
     diagnostics: &mut Diagnostics,
-) -> (Vec<Reference>, Vec<Reference>) {
-    let mut found: Vec<Reference> = Vec::new();
+) -> (Vec<NodeReference>, Vec<NodeReference>) {
+    let mut found: Vec<NodeReference> = Vec::new();
     let mut lost = Vec::new();
     for reference in syntax::references(body) {
         let mut prefix = String::new();
@@ -111,7 +116,7 @@ fn find(
         let first = &reference.parts[0].text;
         match target {
             Some((name, _)) if found.iter().any(|known| known.name == *name) => {}
-            Some((name, id)) => found.push(Reference {
+            Some((name, id)) => found.push(NodeReference {
                 name: name.clone(),
                 id: id.clone(),
             }),
@@ -123,7 +128,7 @@ fn find(
                 diagnostics.push(note.into_iter().fold(error, Diagnostic::with_note));
                 let name: Arc<str> = prefix.into();
                 let id = name.clone();
-                lost.push(Reference { name, id });
+                lost.push(NodeReference { name, id });
             }
         }
     }
@@ -137,7 +142,7 @@ fn foreach(
     names: &Names,
     library: &Library,
     diagnostics: &mut Diagnostics,
-) -> Vec<Reference> {
+) -> Vec<NodeReference> {
     let (own, template) = split_template(&node.block);
     let mut found = resolve(node, &own, names, library, diagnostics);
     for body in template.iter().map(|block| &block.body) {
@@ -164,18 +169,18 @@ pub(in crate::graph) fn split_template(block: &Block) -> (Body, Vec<&Block>) {
 }
 
 /// The indices of a scope's declarations and imports.
-struct Custom {
+struct DeclarationIndex {
     declares: HashMap<String, usize>,
     imports: HashMap<String, usize>,
 }
 
-impl Custom {
+impl DeclarationIndex {
     fn of(nodes: &[PlannedNode]) -> Self {
         let (mut declares, mut imports) = (HashMap::new(), HashMap::new());
         for (at, node) in nodes.iter().enumerate() {
             match node.kind {
-                Kind::Declare => drop(declares.insert(node.label().to_owned(), at)),
-                Kind::Import(_) => drop(imports.insert(node.label().to_owned(), at)),
+                BlockKind::Declare => drop(declares.insert(node.label().to_owned(), at)),
+                BlockKind::Import(_) => drop(imports.insert(node.label().to_owned(), at)),
                 _ => {}
             }
         }

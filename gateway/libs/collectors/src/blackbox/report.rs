@@ -20,7 +20,7 @@ impl Gauge {
 /// The metrics of a probe, and its current step.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    families: BTreeMap<&'static str, Family>,
+    families: BTreeMap<&'static str, GaugeFamily>,
     step: Step,
 }
 
@@ -35,7 +35,7 @@ pub(super) enum Step {
 }
 
 #[derive(Debug)]
-struct Family {
+struct GaugeFamily {
     help: &'static str,
     samples: BTreeMap<Vec<(String, String)>, f64>,
 }
@@ -74,7 +74,7 @@ impl Report {
     }
 
     pub(super) fn write(&self, page: &mut Exposition) {
-        for (name, Family { help, samples }) in &self.families {
+        for (name, GaugeFamily { help, samples }) in &self.families {
             let mut family = page.family(name, help, MetricKind::Gauge);
             for (labels, value) in samples {
                 let labels: Vec<(&str, &str)> = labels
@@ -87,10 +87,13 @@ impl Report {
     }
 
     fn sample(&mut self, gauge: &Gauge, labels: &[(&str, &str)]) -> &mut f64 {
-        let family = self.families.entry(gauge.name).or_insert_with(|| Family {
-            help: gauge.help,
-            samples: BTreeMap::new(),
-        });
+        let family = self
+            .families
+            .entry(gauge.name)
+            .or_insert_with(|| GaugeFamily {
+                help: gauge.help,
+                samples: BTreeMap::new(),
+            });
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         family
             .samples

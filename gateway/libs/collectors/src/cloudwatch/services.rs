@@ -128,18 +128,18 @@ pub struct Service {
     pub namespace: &'static str,
     /// Resource types in the tagging API. Empty if the service has no tags.
     pub(super) resources: Vec<&'static str>,
-    pub(super) names: Vec<Name>,
+    pub(super) names: Vec<ArnPattern>,
 }
 
 /// An ARN pattern and the dimensions it captures.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Name {
+pub(super) struct ArnPattern {
     pub(super) dimensions: Vec<String>,
-    parts: Vec<Part>,
+    parts: Vec<ArnPart>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
+enum ArnPart {
     /// Literal text.
     Text(&'static str),
     /// A segment without `/` or `:`, and whether it is captured.
@@ -162,39 +162,39 @@ impl Service {
                     "-" => Vec::new(),
                     names => names.split(',').collect(),
                 },
-                names: words.map(Name::read).collect(),
+                names: words.map(ArnPattern::read).collect(),
             })
         })
     }
 }
 
-impl Name {
+impl ArnPattern {
     fn read(text: &'static str) -> Self {
         let (mut dimensions, mut parts) = (Vec::new(), Vec::new());
         let mut name = |name: &str| dimensions.push(name.replace('_', " "));
         if let Some((dimension, within)) = text.split_once('~') {
             name(dimension);
-            parts.push(Part::Whole(within));
+            parts.push(ArnPart::Whole(within));
             return Self { dimensions, parts };
         }
         for piece in text.split('{') {
             let Some((place, text)) = piece.split_once('}') else {
-                parts.push(Part::Text(piece));
+                parts.push(ArnPart::Text(piece));
                 continue;
             };
             match place.split_once('=') {
                 Some((dimension, begin)) => {
                     name(dimension);
-                    parts.push(Part::Rest(begin.trim_end_matches('*')));
+                    parts.push(ArnPart::Rest(begin.trim_end_matches('*')));
                 }
                 None => {
-                    parts.push(Part::Word(!place.is_empty()));
+                    parts.push(ArnPart::Word(!place.is_empty()));
                     if !place.is_empty() {
                         name(place);
                     }
                 }
             }
-            parts.push(Part::Text(text));
+            parts.push(ArnPart::Text(text));
         }
         Self { dimensions, parts }
     }
@@ -202,8 +202,8 @@ impl Name {
     /// Extracts the dimension values from an ARN, if it matches.
     pub(super) fn values(&self, arn: &str) -> Option<Vec<String>> {
         let begin = match self.parts.first()? {
-            Part::Whole(within) => return arn.contains(within).then(|| vec![arn.to_owned()]),
-            Part::Text(begin) => begin,
+            ArnPart::Whole(within) => return arn.contains(within).then(|| vec![arn.to_owned()]),
+            ArnPart::Text(begin) => begin,
             _ => "",
         };
         // The literal prefix can occur more than once.
@@ -215,8 +215,8 @@ impl Name {
         let mut values = Vec::new();
         for part in &self.parts {
             match part {
-                Part::Text(text) => rest = rest.strip_prefix(text)?,
-                Part::Word(is_wanted) => {
+                ArnPart::Text(text) => rest = rest.strip_prefix(text)?,
+                ArnPart::Word(is_wanted) => {
                     let end = rest.find(['/', ':']).unwrap_or(rest.len());
                     let (word, after) = rest.split_at(end);
                     if word.is_empty() {
@@ -227,14 +227,14 @@ impl Name {
                     }
                     rest = after;
                 }
-                Part::Rest(begin) => {
+                ArnPart::Rest(begin) => {
                     if !rest.starts_with(begin) || rest.len() == begin.len() {
                         return None;
                     }
                     values.push(rest.to_owned());
                     rest = "";
                 }
-                Part::Whole(_) => return None,
+                ArnPart::Whole(_) => return None,
             }
         }
         rest.is_empty().then_some(values)

@@ -10,10 +10,10 @@ pub(super) type ExtraLabels = Vec<(&'static str, String)>;
 
 /// The samples of a cgroup.
 #[derive(Debug, Default)]
-pub(super) struct Samples(Vec<Sample>);
+pub(super) struct Samples(Vec<CgroupSample>);
 
 #[derive(Debug)]
-struct Sample {
+struct CgroupSample {
     name: &'static str,
     help: &'static str,
     kind: MetricKind,
@@ -52,7 +52,7 @@ impl Samples {
         value: Option<f64>,
     ) {
         if let Some(value) = value {
-            self.0.push(Sample {
+            self.0.push(CgroupSample {
                 name,
                 help,
                 kind,

@@ -154,7 +154,7 @@ pub(super) fn write(answer: &Value, page: &mut Page) {
     let tables = [NODE, COLLECTOR, BREAKER, THREAD_POOL, DATA, DEVICE].map(rows);
     let [node_rows, collectors, breakers, pools, data, devices] = &tables;
     for (_, node) in members(answer, &["nodes"]) {
-        let roles = Roles::of(node);
+        let roles = NodeRoles::of(node);
         let place = [
             ("cluster", cluster),
             ("host", text(node, &["host"])),
@@ -193,9 +193,9 @@ pub(super) fn write(answer: &Value, page: &mut Page) {
 }
 
 /// The roles of a node.
-struct Roles<'a>(Vec<&'a str>);
+struct NodeRoles<'a>(Vec<&'a str>);
 
-impl<'a> Roles<'a> {
+impl<'a> NodeRoles<'a> {
     fn of(node: &'a Value) -> Self {
         let named = elements(node, &["roles"]).filter_map(Value::as_str);
         let mut roles: Vec<&str> = named

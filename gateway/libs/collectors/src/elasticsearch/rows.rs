@@ -8,7 +8,7 @@ use crate::page::{Labels, Page};
 /// A table row: JSON path, metric name, `counter` or `gauge`, an extra label such as `area=heap` or
 /// `-`, and HELP text.
 #[derive(Debug)]
-pub(super) struct Row {
+pub(super) struct MetricMapping {
     path: Vec<&'static str>,
     metric: String,
     kind: MetricKind,
@@ -19,16 +19,16 @@ pub(super) struct Row {
 }
 
 /// Parses a table.
-pub(super) fn rows(table: &'static str) -> Vec<Row> {
+pub(super) fn rows(table: &'static str) -> Vec<MetricMapping> {
     table.lines().filter_map(row).collect()
 }
 
-fn row(line: &'static str) -> Option<Row> {
+fn row(line: &'static str) -> Option<MetricMapping> {
     let mut words = line.splitn(5, ' ');
     let (path, metric, kind) = (words.next()?, words.next()?, words.next()?);
     let (label, help) = (words.next()?, words.next()?);
     let is_time = path.ends_with("_in_millis") || path.ends_with("_time_millis");
-    Some(Row {
+    Some(MetricMapping {
         path: path.split('.').collect(),
         metric: format!("elasticsearch_{metric}"),
         kind: match kind {
@@ -43,7 +43,12 @@ fn row(line: &'static str) -> Option<Row> {
 
 /// Writes the table's metrics from `found`. As upstream, fields that this server version lacks are
 /// zero, so sums across clusters keep working.
-pub(super) fn write_metrics(found: &Value, rows: &[Row], labels: Labels, page: &mut Page) {
+pub(super) fn write_metrics(
+    found: &Value,
+    rows: &[MetricMapping],
+    labels: Labels,
+    page: &mut Page,
+) {
     let mut all = labels.to_vec();
     for row in rows {
         all.truncate(labels.len());

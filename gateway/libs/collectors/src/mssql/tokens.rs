@@ -1,6 +1,6 @@
 //! Parses the TDS token stream: rows, errors and redirects.
 
-use super::values::{Type, utf16};
+use super::values::{ColumnType, utf16};
 use crate::sql::Rows;
 
 /// A parsed response.
@@ -19,7 +19,7 @@ impl Answer {
     /// Parses a response, or returns `None` if it is malformed.
     pub(super) fn read(message: &[u8]) -> Option<Self> {
         let mut answer = Self::default();
-        let (mut reader, mut columns) = (Reader::new(message), Vec::new());
+        let (mut reader, mut columns) = (TokenReader::new(message), Vec::new());
         // Later result sets are parsed and discarded.
         let mut is_first = true;
         while let Some(token) = reader.byte() {
@@ -56,7 +56,7 @@ impl Answer {
                 }
                 0xaa => {
                     let length = reader.short()?;
-                    let mut error = Reader::new(reader.take(length.into())?);
+                    let mut error = TokenReader::new(reader.take(length.into())?);
                     // The error number, state and severity.
                     error.take(6)?;
                     let why = error.short_text()?;
@@ -64,7 +64,7 @@ impl Answer {
                 }
                 0xe3 => {
                     let length = reader.short()?;
-                    let mut change = Reader::new(reader.take(length.into())?);
+                    let mut change = TokenReader::new(reader.take(length.into())?);
                     const ELSEWHERE: u8 = 20;
                     if change.byte()? == ELSEWHERE {
                         // The length and the protocol.
@@ -101,7 +101,7 @@ impl Answer {
     }
 }
 
-fn columns(reader: &mut Reader<'_>) -> Option<Vec<(String, Type)>> {
+fn columns(reader: &mut TokenReader<'_>) -> Option<Vec<(String, ColumnType)>> {
     let count = match reader.short()? {
         // "No metadata", which this client never requests.
         u16::MAX => 0,
@@ -110,7 +110,7 @@ fn columns(reader: &mut Reader<'_>) -> Option<Vec<(String, Type)>> {
     let column = |_| {
         // The user type and flags.
         reader.take(6)?;
-        let kind = Type::read(reader)?;
+        let kind = ColumnType::read(reader)?;
         Some((reader.byte_text()?, kind))
     };
     (0..count).map(column).collect()
@@ -118,9 +118,9 @@ fn columns(reader: &mut Reader<'_>) -> Option<Vec<(String, Type)>> {
 
 /// The unread input.
 #[derive(Debug)]
-pub(super) struct Reader<'a>(&'a [u8]);
+pub(super) struct TokenReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> TokenReader<'a> {
     pub(super) fn new(text: &'a [u8]) -> Self {
         Self(text)
     }

@@ -7,21 +7,21 @@ use jiff::{
     civil::{Date, DateTime, date},
 };
 
-use super::tokens::Reader;
+use super::tokens::TokenReader;
 
 /// The type and length encoding of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Type {
+pub(super) struct ColumnType {
     kind: u8,
     /// The size of a fixed-length value.
     length: usize,
     scale: u8,
-    form: Form,
+    form: LengthPrefix,
 }
 
 /// The length prefix of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum LengthPrefix {
     /// No prefix.
     Fixed,
     /// One byte, where 0 means `NULL`.
@@ -36,19 +36,19 @@ enum Form {
     Variant,
 }
 
-impl Type {
+impl ColumnType {
     /// Reads a column's type information.
-    pub(super) fn read(reader: &mut Reader<'_>) -> Option<Self> {
+    pub(super) fn read(reader: &mut TokenReader<'_>) -> Option<Self> {
         let kind = reader.byte()?;
         let mut found = Self {
             kind,
             length: 0,
             scale: 0,
-            form: Form::Byte,
+            form: LengthPrefix::Byte,
         };
         match kind {
             0x1f | 0x30 | 0x32 | 0x34 | 0x38 | 0x3a..=0x3e | 0x7a | 0x7f => {
-                found.form = Form::Fixed;
+                found.form = LengthPrefix::Fixed;
                 found.length = match kind {
                     0x1f => 0,
                     0x30 | 0x32 => 1,
@@ -69,7 +69,11 @@ impl Type {
             0xa5 | 0xa7 | 0xad | 0xaf | 0xe7 | 0xef => {
                 let length = reader.short()?;
                 let is_long = length == u16::MAX;
-                found.form = if is_long { Form::Parts } else { Form::Short };
+                found.form = if is_long {
+                    LengthPrefix::Parts
+                } else {
+                    LengthPrefix::Short
+                };
                 if !matches!(kind, 0xa5 | 0xad) {
                     reader.take(COLLATION)?;
                 }
@@ -79,7 +83,7 @@ impl Type {
                 if kind != 0x22 {
                     reader.take(COLLATION)?;
                 }
-                found.form = Form::Long;
+                found.form = LengthPrefix::Long;
                 // The name of the source table.
                 for _ in 0..reader.byte()? {
                     reader.short_text()?;
@@ -91,7 +95,7 @@ impl Type {
                     reader.byte_text()?;
                     reader.short_text()?;
                 }
-                found.form = Form::Parts;
+                found.form = LengthPrefix::Parts;
             }
             0xf0 => {
                 reader.short()?;
@@ -99,11 +103,11 @@ impl Type {
                     reader.byte_text()?;
                 }
                 reader.short_text()?;
-                found.form = Form::Parts;
+                found.form = LengthPrefix::Parts;
             }
             0x62 => {
                 reader.long()?;
-                found.form = Form::Variant;
+                found.form = LengthPrefix::Variant;
             }
             _ => return None,
         }
@@ -111,19 +115,19 @@ impl Type {
     }
 
     /// Reads a value. The inner `None` means `NULL`.
-    pub(super) fn value(self, reader: &mut Reader<'_>) -> Option<Option<String>> {
+    pub(super) fn value(self, reader: &mut TokenReader<'_>) -> Option<Option<String>> {
         let bytes = match self.form {
-            Form::Fixed if self.length == 0 => None,
-            Form::Fixed => Some(reader.take(self.length)?),
-            Form::Byte => match reader.byte()? {
+            LengthPrefix::Fixed if self.length == 0 => None,
+            LengthPrefix::Fixed => Some(reader.take(self.length)?),
+            LengthPrefix::Byte => match reader.byte()? {
                 0 => None,
                 length => Some(reader.take(length.into())?),
             },
-            Form::Short => match reader.short()? {
+            LengthPrefix::Short => match reader.short()? {
                 u16::MAX => None,
                 length => Some(reader.take(length.into())?),
             },
-            Form::Long => match reader.byte()? {
+            LengthPrefix::Long => match reader.byte()? {
                 0 => None,
                 length => {
                     reader.take(usize::from(length) + 8)?;
@@ -131,7 +135,7 @@ impl Type {
                     Some(reader.take(usize::try_from(length).ok()?)?)
                 }
             },
-            Form::Parts => {
+            LengthPrefix::Parts => {
                 if u64::from_le_bytes(reader.array()?) == u64::MAX {
                     return Some(None);
                 }
@@ -144,7 +148,7 @@ impl Type {
                 }
                 return Some(Some(self.text(&all)));
             }
-            Form::Variant => {
+            LengthPrefix::Variant => {
                 let length = usize::try_from(reader.long()?).ok()?;
                 return match length {
                     0 => Some(None),
@@ -273,7 +277,7 @@ const COLLATION: usize = 5;
 
 /// Decodes a `sql_variant`, which carries its own type.
 fn variant(bytes: &[u8]) -> Option<String> {
-    let mut reader = Reader::new(bytes);
+    let mut reader = TokenReader::new(bytes);
     let (kind, count) = (reader.byte()?, reader.byte()?);
     let properties = reader.take(count.into())?;
     let scale = match kind {
@@ -281,11 +285,11 @@ fn variant(bytes: &[u8]) -> Option<String> {
         0x29..=0x2b => *properties.first()?,
         _ => 0,
     };
-    let found = Type {
+    let found = ColumnType {
         kind,
         length: 0,
         scale,
-        form: Form::Fixed,
+        form: LengthPrefix::Fixed,
     };
     Some(found.text(reader.rest()))
 }
@@ -358,12 +362,12 @@ mod tests {
             (&[0xa5, 8, 0], &[2, 0, 1, 0xab], "0x01AB"),
         ];
         for (kind, value, expected) in table {
-            let kind = Type::read(&mut Reader::new(kind)).unwrap();
-            let mut reader = Reader::new(value);
+            let kind = ColumnType::read(&mut TokenReader::new(kind)).unwrap();
+            let mut reader = TokenReader::new(value);
             let text = kind.value(&mut reader).unwrap().unwrap();
             assert_eq!((&*text, reader.rest()), (*expected, &[][..]));
         }
-        let kind = Type::read(&mut Reader::new(&[0x26, 8])).unwrap();
-        assert_eq!(kind.value(&mut Reader::new(&[0])), Some(None));
+        let kind = ColumnType::read(&mut TokenReader::new(&[0x26, 8])).unwrap();
+        assert_eq!(kind.value(&mut TokenReader::new(&[0])), Some(None));
     }
 }

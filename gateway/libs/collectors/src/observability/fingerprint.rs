@@ -4,7 +4,7 @@
 
 use sha2::{Digest, Sha256};
 
-use super::lexer::{Dialect, Kind, Token, tokens};
+use super::lexer::{Dialect, Kind, SqlToken, tokens};
 
 /// Replaces a literal or placeholder.
 const VALUE: &str = "?";
@@ -55,8 +55,8 @@ pub(super) fn fingerprint(statement: &str) -> Option<String> {
 
 /// Returns the lowercase tokens of a statement, with each list of values collapsed to one.
 fn parts(statement: &str) -> Vec<String> {
-    let is_said = |token: &Token<'_>| !matches!(token.kind, Kind::Comment | Kind::Rest);
-    let tokens: Vec<Token<'_>> = tokens(statement, Dialect::PostgreSql)
+    let is_said = |token: &SqlToken<'_>| !matches!(token.kind, Kind::Comment | Kind::Rest);
+    let tokens: Vec<SqlToken<'_>> = tokens(statement, Dialect::PostgreSql)
         .filter(is_said)
         .collect();
     let mut parts: Vec<String> = Vec::new();
@@ -86,7 +86,7 @@ fn parts(statement: &str) -> Vec<String> {
 }
 
 /// Whether a keyword is a literal, as in `a = NULL`, and not part of a test, as in `a IS NOT NULL`.
-fn is_constant(word: &Token<'_>, before: &[String]) -> bool {
+fn is_constant(word: &SqlToken<'_>, before: &[String]) -> bool {
     let is_one = ["FALSE", "NULL", "TRUE"].iter().any(|name| word.is(name));
     let is_test = match before {
         [.., is, not] if not == "not" => is == "is",

@@ -54,14 +54,14 @@ pub(super) struct About<'a> {
 }
 
 #[derive(Serialize)]
-struct Output<'a> {
-    metadata: Metadata<'a>,
+struct PlanOutput<'a> {
+    metadata: PlanMetadata<'a>,
     plan: &'a Step,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Metadata<'a> {
+struct PlanMetadata<'a> {
     database_engine: &'a str,
     database_version: &'a str,
     query_identifier: &'a str,
@@ -78,8 +78,8 @@ impl About<'_> {
             Ok(step) => (step, "success", ""),
             Err(why) => (&nothing, "skipped", *why),
         };
-        let output = Output {
-            metadata: Metadata {
+        let output = PlanOutput {
+            metadata: PlanMetadata {
                 database_engine: self.engine,
                 database_version: self.version,
                 query_identifier: self.statement,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::lexer::{Dialect, Kind, Token, tokens};
+use super::lexer::{Dialect, Kind, SqlToken, tokens};
 
 /// Replaces a literal.
 const PLACE: &str = "?";
@@ -108,8 +108,8 @@ const AFTER_TABLES: [&str; 17] = [
 ];
 
 /// Tokenizes a statement, without whitespace and comments.
-fn parts(statement: &str, dialect: Dialect) -> Vec<Token<'_>> {
-    let is_part = |token: &Token<'_>| !matches!(token.kind, Kind::Space | Kind::Comment);
+fn parts(statement: &str, dialect: Dialect) -> Vec<SqlToken<'_>> {
+    let is_part = |token: &SqlToken<'_>| !matches!(token.kind, Kind::Space | Kind::Comment);
     tokens(statement, dialect).filter(is_part).collect()
 }
 
@@ -120,7 +120,7 @@ pub(super) fn is_cut(statement: &str) -> bool {
 
 /// Replaces all literals with a placeholder.
 pub(super) fn redacted(statement: &str, dialect: Dialect) -> String {
-    let shown = |token: Token<'_>| match token.kind {
+    let shown = |token: SqlToken<'_>| match token.kind {
         Kind::Text | Kind::Number | Kind::Rest => PLACE.to_owned(),
         _ => token.text.to_owned(),
     };
@@ -129,7 +129,7 @@ pub(super) fn redacted(statement: &str, dialect: Dialect) -> String {
 
 /// Removes comments and replaces string literals, because servers do not normalize passwords.
 pub(super) fn bare(statement: &str, dialect: Dialect) -> String {
-    let shown = |token: Token<'_>| match token.kind {
+    let shown = |token: SqlToken<'_>| match token.kind {
         Kind::Comment | Kind::Rest => String::new(),
         Kind::Text => PLACE.to_owned(),
         _ => token.text.to_owned(),
@@ -213,7 +213,7 @@ pub(super) fn tables(statement: &str, dialect: Dialect) -> BTreeSet<Name> {
     let parts = parts(statement.trim_end_matches(CUT), dialect);
     let common = common(&parts, dialect);
     let mut found = BTreeSet::new();
-    let (mut here, mut above) = (Level::default(), Vec::new());
+    let (mut here, mut above) = (NestingLevel::default(), Vec::new());
     let (mut is_next, mut at) = (false, 0);
     while let Some(part) = parts.get(at) {
         let before = at.checked_sub(1).map(|before| &parts[before]);
@@ -237,7 +237,7 @@ pub(super) fn tables(statement: &str, dialect: Dialect) -> BTreeSet<Name> {
                 before.is_some_and(|before| before.kind == Kind::Word && !is_keyword(before));
             above.push(std::mem::replace(
                 &mut here,
-                Level {
+                NestingLevel {
                     is_call,
                     is_list: false,
                 },
@@ -258,7 +258,7 @@ pub(super) fn tables(statement: &str, dialect: Dialect) -> BTreeSet<Name> {
 
 /// Parser state for one level of parentheses.
 #[derive(Clone, Copy, Default)]
-struct Level {
+struct NestingLevel {
     /// Whether this is a function call, where `FROM` has another meaning.
     is_call: bool,
     /// Whether a comma introduces another table.
@@ -266,7 +266,7 @@ struct Level {
 }
 
 /// Whether a keyword that usually precedes a table has another meaning here.
-fn is_other(before: Option<&Token<'_>>, word: &Token<'_>, here: Level) -> bool {
+fn is_other(before: Option<&SqlToken<'_>>, word: &SqlToken<'_>, here: NestingLevel) -> bool {
     let follows =
         |words: &[&str]| before.is_some_and(|part| words.iter().any(|word| part.is(word)));
     match word.text.to_ascii_uppercase().as_str() {
@@ -277,7 +277,7 @@ fn is_other(before: Option<&Token<'_>>, word: &Token<'_>, here: Level) -> bool {
 }
 
 /// Whether a word is a keyword, so that a following parenthesis is not a function call.
-fn is_keyword(word: &Token<'_>) -> bool {
+fn is_keyword(word: &SqlToken<'_>) -> bool {
     const WORDS: [&str; 14] = [
         "ALL", "AND", "ANY", "AS", "BY", "EXISTS", "FROM", "IN", "JOIN", "LATERAL", "NOT", "ON",
         "OR", "WHERE",
@@ -286,7 +286,7 @@ fn is_keyword(word: &Token<'_>) -> bool {
 }
 
 /// Parses a qualified name at `at`. Returns it and the index of the next token.
-fn name(parts: &[Token<'_>], mut at: usize, dialect: Dialect) -> (Name, usize) {
+fn name(parts: &[SqlToken<'_>], mut at: usize, dialect: Dialect) -> (Name, usize) {
     let mut steps = vec![plain(&parts[at], dialect)];
     at += 1;
     while let [dot, next, ..] = &parts[at..]
@@ -302,7 +302,7 @@ fn name(parts: &[Token<'_>], mut at: usize, dialect: Dialect) -> (Name, usize) {
 }
 
 /// Unquotes an identifier, or folds its case as the server does.
-fn plain(part: &Token<'_>, dialect: Dialect) -> String {
+fn plain(part: &SqlToken<'_>, dialect: Dialect) -> String {
     match (part.kind, dialect) {
         (Kind::Quoted, _) => {
             let quote = &part.text[..1];
@@ -316,7 +316,7 @@ fn plain(part: &Token<'_>, dialect: Dialect) -> String {
 }
 
 /// The names of common table expressions, which look like tables: `WITH name (...) AS (`.
-fn common(parts: &[Token<'_>], dialect: Dialect) -> BTreeSet<String> {
+fn common(parts: &[SqlToken<'_>], dialect: Dialect) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     if !parts.iter().any(|part| part.is("WITH")) {
         return found;

@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::{
     Options,
-    read::{Counts, State},
-    track::{Process, TICKS},
+    read::{ProcessCounts, ProcessState},
+    track::{ProcessSample, TICKS},
 };
 use crate::{files::count, page::Page};
 
 /// All groups, by name.
 #[derive(Debug, Default)]
-pub(super) struct Groups(BTreeMap<String, Group>);
+pub(super) struct Groups(BTreeMap<String, ProcessGroup>);
 
 /// The cumulative counters and current gauges of a group.
 #[derive(Debug, Default)]
-struct Group {
-    counts: Counts,
-    threads: BTreeMap<String, Threads>,
+struct ProcessGroup {
+    counts: ProcessCounts,
+    threads: BTreeMap<String, ThreadGroup>,
     now: GroupGauges,
 }
 
@@ -35,20 +35,20 @@ struct GroupGauges {
     open_files_ratio: f64,
     /// Start of the oldest process, as a Unix time.
     oldest: Option<f64>,
-    states: HashMap<State, u64>,
+    states: HashMap<ProcessState, u64>,
     wait_in: BTreeMap<String, u64>,
 }
 
 /// The threads that share a name.
 #[derive(Clone, Copy, Debug, Default)]
-struct Threads {
+struct ThreadGroup {
     number: u64,
-    counts: Counts,
+    counts: ProcessCounts,
 }
 
 impl Groups {
     /// Updates the groups with the results of a scan.
-    pub(super) fn update(&mut self, processes: &[Process], forget_empty: bool) {
+    pub(super) fn update(&mut self, processes: &[ProcessSample], forget_empty: bool) {
         for group in self.0.values_mut() {
             group.now = GroupGauges::default();
             for threads in group.threads.values_mut() {
@@ -81,8 +81,8 @@ impl Groups {
     }
 }
 
-impl Group {
-    fn add(&mut self, process: &Process) {
+impl ProcessGroup {
+    fn add(&mut self, process: &ProcessSample) {
         self.counts += process.added;
         let now = &mut self.now;
         now.processes += 1;
@@ -158,7 +158,7 @@ impl Group {
             let labels = [group, ("memtype", kind)];
             page.gauge("namedprocess_namegroup_memory_bytes", help, &labels, bytes);
         }
-        for (state, label) in State::ALL {
+        for (state, label) in ProcessState::ALL {
             let number = now.states.get(&state).copied().unwrap_or_default();
             let help = "Number of processes and threads in each state.";
             let labels = [group, ("state", label)];
@@ -189,7 +189,7 @@ impl Group {
 }
 
 /// Metric names for a set of counters.
-struct Names {
+struct CounterNames {
     seconds: &'static str,
     read: (&'static str, Option<(&'static str, &'static str)>),
     written: (&'static str, Option<(&'static str, &'static str)>),
@@ -198,7 +198,7 @@ struct Names {
     switches: &'static str,
 }
 
-const OF_GROUP: Names = Names {
+const OF_GROUP: CounterNames = CounterNames {
     seconds: "namedprocess_namegroup_cpu_seconds_total",
     read: ("namedprocess_namegroup_read_bytes_total", None),
     written: ("namedprocess_namegroup_write_bytes_total", None),
@@ -207,7 +207,7 @@ const OF_GROUP: Names = Names {
     switches: "namedprocess_namegroup_context_switches_total",
 };
 
-const OF_THREADS: Names = Names {
+const OF_THREADS: CounterNames = CounterNames {
     seconds: "namedprocess_namegroup_thread_cpu_seconds_total",
     read: (
         "namedprocess_namegroup_thread_io_bytes_total",
@@ -222,8 +222,8 @@ const OF_THREADS: Names = Names {
     switches: "namedprocess_namegroup_thread_context_switches_total",
 };
 
-impl Counts {
-    fn write_metrics(&self, names: &Names, page: &mut Page, labels: &[(&str, &str)]) {
+impl ProcessCounts {
+    fn write_metrics(&self, names: &CounterNames, page: &mut Page, labels: &[(&str, &str)]) {
         let of_disks = "Bytes read from or written to storage.";
         for (name, label, help, value) in [
             (

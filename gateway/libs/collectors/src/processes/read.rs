@@ -10,7 +10,7 @@ use crate::files::text;
 
 /// Identifies a process. The start time distinguishes reused PIDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Id {
+pub(super) struct ProcessId {
     pub(super) pid: u32,
     /// Start time, in clock ticks since boot.
     pub(super) started: u64,
@@ -18,7 +18,7 @@ pub(super) struct Id {
 
 /// The cumulative counters of a process or thread.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(super) struct ProcessCounts {
     pub(super) user_ticks: u64,
     pub(super) system_ticks: u64,
     pub(super) read_bytes: u64,
@@ -31,7 +31,7 @@ pub(super) struct Counts {
     pub(super) other_switches: u64,
 }
 
-impl Counts {
+impl ProcessCounts {
     /// The increase since `before`.
     pub(super) fn since(self, before: Self) -> Self {
         self.with(before, u64::saturating_sub)
@@ -51,7 +51,7 @@ impl Counts {
     }
 }
 
-impl Add for Counts {
+impl Add for ProcessCounts {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
@@ -59,7 +59,7 @@ impl Add for Counts {
     }
 }
 
-impl AddAssign for Counts {
+impl AddAssign for ProcessCounts {
     fn add_assign(&mut self, other: Self) {
         *self = *self + other;
     }
@@ -67,9 +67,9 @@ impl AddAssign for Counts {
 
 /// The contents of a `stat` file.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Stat {
+pub(super) struct ProcessStat {
     pub(super) comm: String,
-    pub(super) state: State,
+    pub(super) state: ProcessState,
     pub(super) parent: u32,
     pub(super) threads: u64,
     /// Start time, in clock ticks since boot.
@@ -77,12 +77,12 @@ pub(super) struct Stat {
     pub(super) virtual_bytes: u64,
     pub(super) resident_pages: u64,
     /// Only the counters that `stat` contains are set.
-    counts: Counts,
+    counts: ProcessCounts,
 }
 
 /// The scheduling state of a process or thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum State {
+pub(super) enum ProcessState {
     Running,
     Sleeping,
     Waiting,
@@ -90,7 +90,7 @@ pub(super) enum State {
     Other,
 }
 
-impl State {
+impl ProcessState {
     /// All states and their label values.
     pub(super) const ALL: [(Self, &'static str); 5] = [
         (Self::Running, "Running"),
@@ -101,7 +101,7 @@ impl State {
     ];
 }
 
-impl Stat {
+impl ProcessStat {
     /// The name is in parentheses, and can itself contain parentheses and spaces.
     fn parse(text: &str) -> Option<Self> {
         let (before, strip_name_prefix) = text.rsplit_once(')')?;
@@ -111,19 +111,19 @@ impl Stat {
         Some(Self {
             comm: comm.to_owned(),
             state: match *fields.first()? {
-                "R" => State::Running,
-                "S" => State::Sleeping,
-                "D" => State::Waiting,
-                "Z" => State::Zombie,
-                _ => State::Other,
+                "R" => ProcessState::Running,
+                "S" => ProcessState::Sleeping,
+                "D" => ProcessState::Waiting,
+                "Z" => ProcessState::Zombie,
+                _ => ProcessState::Other,
             },
             parent: fields.get(1)?.parse().ok()?,
-            counts: Counts {
+            counts: ProcessCounts {
                 minor_faults: number(7)?,
                 major_faults: number(9)?,
                 user_ticks: number(11)?,
                 system_ticks: number(12)?,
-                ..Counts::default()
+                ..ProcessCounts::default()
             },
             threads: number(17)?,
             started: number(19)?,
@@ -140,9 +140,9 @@ impl Stat {
 }
 
 /// A file of `name: value` lines, such as `status` or `io`.
-pub(super) struct Lines(String);
+pub(super) struct StatusFile(String);
 
-impl Lines {
+impl StatusFile {
     pub(super) fn read(folder: &Path, file: &str) -> io::Result<Self> {
         text(&folder.join(file)).map(Self)
     }
@@ -171,9 +171,9 @@ impl Lines {
 
 /// The resource usage and state of a process or thread.
 #[derive(Clone, Debug)]
-pub(super) struct Usage {
-    pub(super) stat: Stat,
-    pub(super) counts: Counts,
+pub(super) struct ResourceUsage {
+    pub(super) stat: ProcessStat,
+    pub(super) counts: ProcessCounts,
     pub(super) swapped_bytes: u64,
     /// The kernel function it is blocked in.
     pub(super) waits_in: Option<String>,
@@ -181,17 +181,17 @@ pub(super) struct Usage {
     pub(super) is_partial: bool,
 }
 
-impl Usage {
+impl ResourceUsage {
     /// Reads the usage from the directory of a process or thread.
     pub(super) fn read(folder: &Path) -> io::Result<Self> {
-        let stat = Stat::read(folder)?;
-        let status = Lines::read(folder, "status")?;
-        let mut counts = Counts {
+        let stat = ProcessStat::read(folder)?;
+        let status = StatusFile::read(folder, "status")?;
+        let mut counts = ProcessCounts {
             voluntary_switches: status.number("voluntary_ctxt_switches"),
             other_switches: status.number("nonvoluntary_ctxt_switches"),
             ..stat.counts
         };
-        let io = Lines::read(folder, "io");
+        let io = StatusFile::read(folder, "io");
         if let Ok(io) = &io {
             counts.read_bytes = io.number("read_bytes");
             counts.written_bytes = io.number("write_bytes");

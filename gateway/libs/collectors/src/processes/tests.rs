@@ -8,9 +8,9 @@ use super::*;
 const YOUNG: u64 = 1 << 50;
 
 /// A fake procfs.
-struct Kernel(tempfile::TempDir);
+struct FakeProcfs(tempfile::TempDir);
 
-impl Kernel {
+impl FakeProcfs {
     fn new() -> Self {
         let kernel = Self(tempfile::tempdir().unwrap());
         fs::write(kernel.0.path().join("stat"), "cpu 1\nbtime 1000\n").unwrap();
@@ -110,7 +110,7 @@ fn assert_lines(text: &str, lines: &[&str]) {
 
 #[test]
 fn group_exposes_usage_of_its_processes() {
-    let kernel = Kernel::new();
+    let kernel = FakeProcfs::new();
     kernel.run(
         10,
         1,
@@ -167,7 +167,7 @@ fn group_exposes_usage_of_its_processes() {
 
 #[test]
 fn counters_survive_process_exit() {
-    let kernel = Kernel::new();
+    let kernel = FakeProcfs::new();
     kernel.run(10, 1, YOUNG, "job", 300, &[]);
     let options = Options {
         matchers: vec![matcher(&["job"], by_comm())],
@@ -207,7 +207,7 @@ fn counters_survive_process_exit() {
 
 #[test]
 fn children_join_parent_group() {
-    let kernel = Kernel::new();
+    let kernel = FakeProcfs::new();
     for (pid, parent, command) in [
         (1, 0, "init"),
         (20, 1, "shop"),
@@ -285,7 +285,7 @@ fn matches_executables_and_command_lines() {
 
 #[test]
 fn reads_attributes_for_name_templates() {
-    let kernel = Kernel::new();
+    let kernel = FakeProcfs::new();
     kernel.run(77, 1, 300, "/bin/a b", 0, &[]);
     let name: Name = Arc::new(|about, _| {
         let ProcessAttributes {
@@ -309,7 +309,7 @@ fn reads_attributes_for_name_templates() {
 
 #[test]
 fn unreadable_processes_are_counted() {
-    let kernel = Kernel::new();
+    let kernel = FakeProcfs::new();
     kernel.run(10, 1, 1, "web", 0, &[]);
     kernel.run(11, 1, 1, "db", 0, &[]);
     fs::remove_file(kernel.0.path().join("10/io")).unwrap();

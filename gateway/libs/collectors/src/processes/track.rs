@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     Options, ProcessAttributes,
-    read::{self, Counts, Id, Lines, Stat, State, Usage},
+    read::{self, ProcessCounts, ProcessId, ProcessStat, ProcessState, ResourceUsage, StatusFile},
 };
 use crate::files::{count, page_size, text};
 
@@ -24,9 +24,9 @@ const ANCESTORS_MAX: usize = 1000;
 pub(super) struct Tracker {
     /// Unix time at which tracking started. All usage of a younger process counts.
     begun: f64,
-    followed: HashMap<Id, TrackedProcess>,
+    followed: HashMap<ProcessId, TrackedProcess>,
     /// Unmatched processes, with the name they had.
-    passed_by: HashMap<Id, String>,
+    passed_by: HashMap<ProcessId, String>,
 }
 
 /// A process that belongs to a group.
@@ -34,14 +34,14 @@ pub(super) struct Tracker {
 struct TrackedProcess {
     group: String,
     /// Its counters at the last scan, or `None` before the first.
-    counts: Option<Counts>,
+    counts: Option<ProcessCounts>,
     /// The counters of its threads, if it has several.
-    threads: HashMap<Id, Counts>,
+    threads: HashMap<ProcessId, ProcessCounts>,
 }
 
 /// The results of a scan.
 pub(super) struct Scan {
-    pub(super) processes: Vec<Process>,
+    pub(super) processes: Vec<ProcessSample>,
     /// Existing processes that could not be read.
     pub(super) unreadable: u64,
     /// Processes that could be read only in part.
@@ -50,10 +50,10 @@ pub(super) struct Scan {
 
 /// The usage of a process that belongs to a group.
 #[derive(Debug)]
-pub(super) struct Process {
+pub(super) struct ProcessSample {
     pub(super) group: String,
     /// The increase since the last scan.
-    pub(super) added: Counts,
+    pub(super) added: ProcessCounts,
     /// Start time as a Unix time.
     pub(super) started: f64,
     pub(super) thread_count: u64,
@@ -66,24 +66,24 @@ pub(super) struct Process {
     /// Ratio of open file descriptors to their limit.
     pub(super) open_files_ratio: f64,
     /// The states of the process and each of its threads.
-    pub(super) states: Vec<State>,
+    pub(super) states: Vec<ProcessState>,
     /// The kernel functions they are blocked in.
     pub(super) wait_in: Vec<String>,
     /// Its threads, if it has several.
-    pub(super) threads: Vec<Thread>,
+    pub(super) threads: Vec<ThreadSample>,
 }
 
 /// The usage of a thread.
 #[derive(Debug)]
-pub(super) struct Thread {
+pub(super) struct ThreadSample {
     pub(super) name: String,
     /// The increase since the last scan.
-    pub(super) added: Counts,
+    pub(super) added: ProcessCounts,
 }
 
 /// A process that had no group at the last scan.
-struct Candidate {
-    id: Id,
+struct CandidateProcess {
+    id: ProcessId,
     parent: u32,
     comm: String,
     group: Option<String>,
@@ -116,7 +116,7 @@ impl Tracker {
         };
         self.find(options, booted, &mut scan)?;
         let page_size = page_size();
-        let ids: Vec<Id> = self.followed.keys().copied().collect();
+        let ids: Vec<ProcessId> = self.followed.keys().copied().collect();
         for id in ids {
             let started = booted + id.started as f64 / TICKS;
             let Some(followed) = self.followed.get_mut(&id) else {
@@ -146,14 +146,14 @@ impl Tracker {
         let mut users = None;
         for pid in read::numbers(&options.proc)? {
             let folder = options.proc.join(pid.to_string());
-            let stat = match Stat::read(&folder) {
+            let stat = match ProcessStat::read(&folder) {
                 Ok(stat) => stat,
                 Err(error) => {
                     scan.unreadable += u64::from(!is_gone(&error));
                     continue;
                 }
             };
-            let id = Id {
+            let id = ProcessId {
                 pid,
                 started: stat.started,
             };
@@ -168,7 +168,7 @@ impl Tracker {
             let started = booted + stat.started as f64 / TICKS;
             let (parent, comm) = (stat.parent, stat.comm.clone());
             match about(&folder, pid, stat, started, users) {
-                Ok(about) => candidates.push(Candidate {
+                Ok(about) => candidates.push(CandidateProcess {
                     id,
                     parent,
                     comm,
@@ -182,18 +182,23 @@ impl Tracker {
         }
         self.followed.retain(|id, _| present.contains(id));
         self.passed_by.retain(|id, _| present.contains(id));
-        self.take(options, candidates, &by_pid);
+        self.add_candidates(options, candidates, &by_pid);
         Ok(())
     }
 
     /// Starts tracking the candidates that match directly or through an ancestor.
-    fn take(&mut self, options: &Options, candidates: Vec<Candidate>, by_pid: &HashMap<u32, Id>) {
-        let parents: HashMap<Id, (u32, Option<String>)> = candidates
+    fn add_candidates(
+        &mut self,
+        options: &Options,
+        candidates: Vec<CandidateProcess>,
+        by_pid: &HashMap<u32, ProcessId>,
+    ) {
+        let parents: HashMap<ProcessId, (u32, Option<String>)> = candidates
             .iter()
             .map(|one| (one.id, (one.parent, one.group.clone())))
             .collect();
         let inherited =
-            |mut parent: u32, followed: &HashMap<Id, TrackedProcess>| -> Option<String> {
+            |mut parent: u32, followed: &HashMap<ProcessId, TrackedProcess>| -> Option<String> {
                 for _ in 0..ANCESTORS_MAX {
                     let id = by_pid.get(&parent)?;
                     if let Some(followed) = followed.get(id) {
@@ -232,15 +237,20 @@ impl Tracker {
 impl TrackedProcess {
     /// Reads the process, and returns whether the read was partial. All usage of a young process
     /// counts as new.
-    fn read(&mut self, options: &Options, id: Id, is_young: bool) -> io::Result<(Process, bool)> {
+    fn read(
+        &mut self,
+        options: &Options,
+        id: ProcessId,
+        is_young: bool,
+    ) -> io::Result<(ProcessSample, bool)> {
         let folder = options.proc.join(id.pid.to_string());
-        let Usage {
+        let ResourceUsage {
             stat,
             mut counts,
             swapped_bytes,
             waits_in,
             mut is_partial,
-        } = Usage::read(&folder)?;
+        } = ResourceUsage::read(&folder)?;
         let open_files_max = read::open_files_max(&folder)?;
         let mut or_none = |number: io::Result<u64>| {
             is_partial |= number.is_err();
@@ -273,11 +283,11 @@ impl TrackedProcess {
                 };
                 let before = match self.threads.get(&thread) {
                     Some(before) => *before,
-                    None if is_new => Counts::default(),
+                    None if is_new => ProcessCounts::default(),
                     None => usage.counts,
                 };
                 known.insert(thread, usage.counts);
-                threads.push(Thread {
+                threads.push(ThreadSample {
                     name: usage.stat.comm,
                     added: usage.counts.since(before),
                 });
@@ -286,11 +296,11 @@ impl TrackedProcess {
         self.threads = known;
         let before = match self.counts {
             Some(before) => before,
-            None if is_young => Counts::default(),
+            None if is_young => ProcessCounts::default(),
             None => counts,
         };
         self.counts = Some(counts);
-        let process = Process {
+        let process = ProcessSample {
             group: self.group.clone(),
             added: counts.since(before),
             started: 0.0,
@@ -311,13 +321,13 @@ impl TrackedProcess {
 }
 
 /// Reads the threads of a process, skipping those that have exited.
-fn read_threads(folder: &Path) -> io::Result<Vec<(Id, Usage)>> {
+fn read_threads(folder: &Path) -> io::Result<Vec<(ProcessId, ResourceUsage)>> {
     let folder = folder.join("task");
     let mut found = Vec::new();
     for pid in read::numbers(&folder)? {
-        if let Ok(usage) = Usage::read(&folder.join(pid.to_string())) {
+        if let Ok(usage) = ResourceUsage::read(&folder.join(pid.to_string())) {
             let started = usage.stat.started;
-            found.push((Id { pid, started }, usage));
+            found.push((ProcessId { pid, started }, usage));
         }
     }
     Ok(found)
@@ -327,7 +337,7 @@ fn read_threads(folder: &Path) -> io::Result<Vec<(Id, Usage)>> {
 fn about(
     folder: &Path,
     pid: u32,
-    stat: Stat,
+    stat: ProcessStat,
     started: f64,
     users: &str,
 ) -> io::Result<ProcessAttributes> {
@@ -337,7 +347,7 @@ fn about(
         "" => Vec::new(),
         line => line.split('\0').map(str::to_owned).collect(),
     };
-    let status = Lines::read(folder, "status")?;
+    let status = StatusFile::read(folder, "status")?;
     let ids = status.get("Uid").unwrap_or_default();
     let user = ids.split_whitespace().nth(1).unwrap_or_default();
     // Not every kernel has cgroups.

@@ -8,7 +8,7 @@ use protos::prometheus::MetricKind;
 
 use super::{
     config::{Index, Kind, Lookup, Metric, Module},
-    text::{IndexEncoding, Type, number, take, value_text},
+    text::{IndexEncoding, Type, number, parse_next, value_text},
 };
 use crate::page::Page;
 
@@ -43,7 +43,7 @@ impl Module {
             });
             if let Some((metric, index)) = found {
                 let labels = metric.labels(index, objects);
-                let sink = Sink {
+                let sink = SampleSink {
                     metric,
                     labels,
                     written,
@@ -76,7 +76,7 @@ impl Metric {
                 is_implied: *is_implied,
                 names: Some(names),
             };
-            let (text, used) = take(&mut index, *kind, form);
+            let (text, used) = parse_next(&mut index, *kind, form);
             set(&mut labels, label, text);
             parts.insert(label, used);
         }
@@ -137,14 +137,14 @@ fn before(column: &[u32]) -> Vec<u32> {
 }
 
 /// Writes the samples of one object.
-struct Sink<'s, 'p> {
+struct SampleSink<'s, 'p> {
     metric: &'s Metric,
     labels: Labels,
     written: &'s mut SeenSeries,
     page: &'s mut Page<'p>,
 }
 
-impl Sink<'_, '_> {
+impl SampleSink<'_, '_> {
     fn write_metrics(mut self, index: &[u32], value: &Value, objects: &Objects) {
         let metric = self.metric;
         let as_number = number(value);

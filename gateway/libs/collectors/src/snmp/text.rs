@@ -84,7 +84,7 @@ pub(super) struct IndexEncoding<'a> {
 }
 
 /// Consumes one index component from `rest`. Returns its text and the consumed sub-identifiers.
-pub(super) fn take(rest: &mut &[u32], kind: Type, form: IndexEncoding) -> (String, Vec<u32>) {
+pub(super) fn parse_next(rest: &mut &[u32], kind: Type, form: IndexEncoding) -> (String, Vec<u32>) {
     match kind {
         Type::Number => {
             let used = split(rest, 1);
@@ -131,7 +131,7 @@ pub(super) fn take(rest: &mut &[u32], kind: Type, form: IndexEncoding) -> (Strin
             };
             let mut used = split(rest, before);
             if let Some(kind) = kind.by_number(used[0].into()) {
-                let (text, content) = take(rest, kind, IndexEncoding::default());
+                let (text, content) = parse_next(rest, kind, IndexEncoding::default());
                 used.extend(content);
                 return (text, used);
             }
@@ -143,7 +143,7 @@ pub(super) fn take(rest: &mut &[u32], kind: Type, form: IndexEncoding) -> (Strin
                 is_implied,
                 names: None,
             };
-            take(rest, Type::OctetString, form)
+            parse_next(rest, Type::OctetString, form)
         }
     }
 }
@@ -230,7 +230,7 @@ pub(super) fn value_text(value: &Value, kind: Type, display_hint: &str) -> Strin
         // Decode the bytes like an index.
         kind => {
             let parts: Vec<u32> = bytes.iter().map(|byte| u32::from(*byte)).collect();
-            take(&mut &*parts, kind, IndexEncoding::default()).0
+            parse_next(&mut &*parts, kind, IndexEncoding::default()).0
         }
     }
 }
@@ -267,7 +267,7 @@ fn hinted(hint: &[u8], mut bytes: &[u8]) -> Option<String> {
             rest = last;
         }
         last = rest;
-        let part = Part::take(&mut rest)?;
+        let part = DisplayHintSpec::parse_next(&mut rest)?;
         let repeat = if part.is_repeated {
             usize::from(*bytes.split_off_first()?)
         } else {
@@ -297,7 +297,7 @@ fn hinted(hint: &[u8], mut bytes: &[u8]) -> Option<String> {
 }
 
 /// One format specification of a display hint.
-struct Part {
+struct DisplayHintSpec {
     is_repeated: bool,
     length: usize,
     format: u8,
@@ -305,8 +305,8 @@ struct Part {
     terminator: Option<u8>,
 }
 
-impl Part {
-    fn take(rest: &mut &[u8]) -> Option<Self> {
+impl DisplayHintSpec {
+    fn parse_next(rest: &mut &[u8]) -> Option<Self> {
         let is_repeated = rest.first() == Some(&b'*');
         if is_repeated {
             *rest = &rest[1..];
@@ -428,7 +428,7 @@ mod tests {
         ];
         for (name, form, index, text, left) in table {
             let mut rest = *index;
-            let taken = take(&mut rest, Type::of(name).unwrap(), *form);
+            let taken = parse_next(&mut rest, Type::of(name).unwrap(), *form);
             assert_eq!((&*taken.0, rest), (*text, *left), "{name} of {index:?}");
         }
     }
@@ -535,7 +535,7 @@ mod tests {
             ] {
                 let kind = Type::of(name).unwrap();
                 let form = IndexEncoding { fixed_size, is_implied, names: None };
-                let (text, _) = take(&mut &*parts, kind, form);
+                let (text, _) = parse_next(&mut &*parts, kind, form);
                 prop_assert!(text.len() <= 4 * PARTS_MAX);
                 let text = value_text(&Value::OctetString(bytes.clone().into()), kind, &hint);
                 prop_assert!(text.len() <= 4 * PARTS_MAX + 40 * bytes.len());

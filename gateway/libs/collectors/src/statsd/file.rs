@@ -20,7 +20,7 @@ pub(super) struct Defaults {
     pub(super) observer_type: Option<Observer>,
     pub(super) timer_type: Option<Observer>,
     pub(super) buckets: Vec<f64>,
-    pub(super) quantiles: Vec<Objective>,
+    pub(super) quantiles: Vec<QuantileObjective>,
     pub(super) match_type: Match,
     pub(super) glob_disable_ordering: bool,
     #[serde(deserialize_with = "duration")]
@@ -39,7 +39,7 @@ pub(super) struct Entry {
     pub(super) observer_type: Option<Observer>,
     pub(super) timer_type: Option<Observer>,
     pub(super) buckets: Vec<f64>,
-    pub(super) quantiles: Vec<Objective>,
+    pub(super) quantiles: Vec<QuantileObjective>,
     pub(super) match_type: Option<Match>,
     pub(super) help: String,
     pub(super) action: Action,
@@ -86,7 +86,7 @@ pub(super) enum MetricType {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct SummaryOptions {
-    pub(super) quantiles: Vec<Objective>,
+    pub(super) quantiles: Vec<QuantileObjective>,
     #[serde(deserialize_with = "duration")]
     pub(super) max_age: Duration,
     pub(super) age_buckets: usize,
@@ -99,7 +99,7 @@ pub(super) struct HistogramOptions {
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
-pub(super) struct Objective {
+pub(super) struct QuantileObjective {
     pub(super) quantile: f64,
     #[serde(default)]
     pub(super) error: f64,
@@ -109,12 +109,12 @@ pub(super) struct Objective {
 fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
-    enum Written {
+    enum RawDuration {
         Nanoseconds(u64),
         Text(String),
     }
-    match Written::deserialize(deserializer)? {
-        Written::Nanoseconds(nanoseconds) => Ok(Duration::from_nanos(nanoseconds)),
-        Written::Text(text) => parse_duration(&text).map_err(D::Error::custom),
+    match RawDuration::deserialize(deserializer)? {
+        RawDuration::Nanoseconds(nanoseconds) => Ok(Duration::from_nanos(nanoseconds)),
+        RawDuration::Text(text) => parse_duration(&text).map_err(D::Error::custom),
     }
 }

@@ -18,21 +18,21 @@ pub(super) type Target = (f64, f64);
 
 /// Quantiles over a window that slides in steps.
 #[derive(Clone, Debug)]
-pub(super) struct Quantiles {
+pub(super) struct SlidingQuantiles {
     /// One sketch per step, oldest first. Observations go to all of them, and queries use the
     /// oldest.
-    sketches: VecDeque<Sketch>,
+    sketches: VecDeque<QuantileSketch>,
     step: Duration,
     /// When the oldest sketch expires.
     until: Instant,
 }
 
-impl Quantiles {
+impl SlidingQuantiles {
     /// Creates an estimator over a window of length `age`.
     pub(super) fn new(age: Duration, steps: usize, now: Instant) -> Self {
         let step = age / u32::try_from(steps).unwrap_or(u32::MAX).max(1);
         Self {
-            sketches: vec![Sketch::default(); steps.max(1)].into(),
+            sketches: vec![QuantileSketch::default(); steps.max(1)].into(),
             step,
             until: now + step,
         }
@@ -60,7 +60,7 @@ impl Quantiles {
                 return;
             }
             self.sketches.pop_front();
-            self.sketches.push_back(Sketch::default());
+            self.sketches.push_back(QuantileSketch::default());
             self.until += self.step;
         }
         // Every sketch has expired, so restart the window.
@@ -72,7 +72,7 @@ impl Quantiles {
 
 /// A value that represents nearby observations.
 #[derive(Clone, Copy, Debug)]
-struct Sample {
+struct SketchSample {
     value: f64,
     /// The number of observations represented.
     width: f64,
@@ -81,16 +81,16 @@ struct Sample {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Sketch {
-    buffer: Vec<Sample>,
-    samples: Vec<Sample>,
+struct QuantileSketch {
+    buffer: Vec<SketchSample>,
+    samples: Vec<SketchSample>,
     count: f64,
 }
 
-impl Sketch {
+impl QuantileSketch {
     fn add(&mut self, value: f64, width: f64, targets: &[Target]) {
         let slack = 0.0;
-        self.buffer.push(Sample {
+        self.buffer.push(SketchSample {
             value,
             width,
             slack,
@@ -152,7 +152,7 @@ impl Sketch {
         }
 
         // Going from the largest value down, combine neighbours while the error bound holds.
-        let mut kept: Vec<Sample> = Vec::with_capacity(merged.len());
+        let mut kept: Vec<SketchSample> = Vec::with_capacity(merged.len());
         let mut before = self.count - 1.0;
         for sample in merged.into_iter().rev() {
             match kept.last_mut() {
@@ -192,7 +192,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn quantiles_meet_error_bounds_in_bounded_memory() {
         let now = Instant::now();
-        let mut quantiles = Quantiles::new(Duration::from_secs(600), 5, now);
+        let mut quantiles = SlidingQuantiles::new(Duration::from_secs(600), 5, now);
         assert!(quantiles.get(0.5, &TARGETS, now).is_nan());
         // Every number below a prime, in shuffled order.
         let count = 100_003u64;
@@ -211,7 +211,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn small_samples_are_exact_and_expire() {
         let now = Instant::now();
-        let mut quantiles = Quantiles::new(Duration::from_secs(100), 5, now);
+        let mut quantiles = SlidingQuantiles::new(Duration::from_secs(100), 5, now);
         for value in [3.0, 1.0, 2.0, 4.0] {
             quantiles.observe(value, 1, &TARGETS, now);
         }

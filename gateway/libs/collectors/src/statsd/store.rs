@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{
     line::{Event, Kind, sanitize_name},
     mapping::{Aggregation, Mapped},
-    quantiles::Quantiles,
+    quantiles::SlidingQuantiles,
 };
 use crate::page::{Page, number_label};
 
@@ -26,32 +26,32 @@ type Labels = BTreeMap<String, String>;
 /// All metrics, by name.
 #[derive(Debug, Default)]
 pub(super) struct Store {
-    families: HashMap<String, Family>,
+    families: HashMap<String, StoredFamily>,
     series: usize,
     /// Incremented whenever the mappings are replaced.
     generation: u64,
 }
 
 #[derive(Debug)]
-struct Family {
+struct StoredFamily {
     /// The generation of the family's last event.
     generation: u64,
     kind: MetricKind,
     help: String,
     /// The distinct sets of label names seen so far.
     forms: BTreeSet<Vec<String>>,
-    series: HashMap<Labels, Series>,
+    series: HashMap<Labels, StoredSeries>,
 }
 
 #[derive(Debug)]
-struct Series {
-    value: Value,
+struct StoredSeries {
+    value: SeriesValue,
     /// When the series expires, or `None` without a TTL.
     until: Option<Instant>,
 }
 
 #[derive(Debug)]
-enum Value {
+enum SeriesValue {
     Number(f64),
     Histogram {
         bounds: Vec<f64>,
@@ -61,7 +61,7 @@ enum Value {
     },
     Summary {
         targets: Vec<(f64, f64)>,
-        quantiles: Quantiles,
+        quantiles: SlidingQuantiles,
         count: u64,
         sum: f64,
     },
@@ -97,7 +97,7 @@ impl Store {
             }
         }
         let kind = kind_of(event.kind, &mapped.shape);
-        let is_other = |family: &Family| family.kind != kind;
+        let is_other = |family: &StoredFamily| family.kind != kind;
         if let Some(family) = self.families.get(&name).filter(|family| is_other(family))
             && family.generation < self.generation
         {
@@ -117,7 +117,7 @@ impl Store {
                 return Err(StoreError::Full);
             }
         }
-        let family = self.families.entry(name).or_insert_with(|| Family {
+        let family = self.families.entry(name).or_insert_with(|| StoredFamily {
             generation: self.generation,
             kind,
             help: match &*mapped.help {
@@ -129,11 +129,11 @@ impl Store {
         });
         family.generation = self.generation;
         let is_new = family.forms.insert(labels.keys().cloned().collect());
-        let fresh = || Value::new(kind, &mapped.shape, now);
+        let fresh = || SeriesValue::new(kind, &mapped.shape, now);
         let series = family.series.entry(labels).or_insert_with(|| {
             self.series += 1;
             let (value, until) = (fresh(), None);
-            Series { value, until }
+            StoredSeries { value, until }
         });
         if series.until.is_some_and(|until| until < now) || !series.value.fits(&mapped.shape) {
             series.value = fresh();
@@ -168,7 +168,7 @@ impl Store {
     fn forget(&mut self, now: Instant) {
         self.families.retain(|_, family| {
             let before = family.series.len();
-            let is_young = |series: &Series| series.until.is_none_or(|until| until >= now);
+            let is_young = |series: &StoredSeries| series.until.is_none_or(|until| until >= now);
             family.series.retain(|_, series| is_young(series));
             self.series -= before - family.series.len();
             !family.series.is_empty()
@@ -200,7 +200,7 @@ fn kind_of(kind: Kind, shape: &Aggregation) -> MetricKind {
     }
 }
 
-impl Value {
+impl SeriesValue {
     fn new(kind: MetricKind, shape: &Aggregation, now: Instant) -> Self {
         match shape {
             Aggregation::Histogram(bounds) if kind == MetricKind::Histogram => Self::Histogram {
@@ -214,7 +214,7 @@ impl Value {
                 steps,
             } if kind == MetricKind::Summary => Self::Summary {
                 targets: quantiles.clone(),
-                quantiles: Quantiles::new(*age, *steps, now),
+                quantiles: SlidingQuantiles::new(*age, *steps, now),
                 count: 0,
                 sum: 0.0,
             },

@@ -9,7 +9,7 @@ use regex::Regex;
 
 use super::{
     CollectError, Filter, Unix, block_on,
-    netlink::{Family, NLA_F_NESTED, attribute, encode, records, string, unsigned, value},
+    netlink::{GenericFamily, NLA_F_NESTED, attribute, encode, records, string, unsigned, value},
     output,
 };
 use crate::{
@@ -67,7 +67,7 @@ pub(super) fn ethtool(unix: &Unix, page: &mut Page) -> Result<(), CollectError> 
         .map_err(|error| CollectError::at("class/net", &error))?;
     devices.retain(|device| options.ethtool_devices.matches(&device.name));
     // Kernels before 5.6 lack this netlink family.
-    let family = Family::open("ethtool");
+    let family = GenericFamily::open("ethtool");
     for device in &devices {
         // Many devices have no link modes.
         if let Ok(family) = &family
@@ -89,7 +89,7 @@ pub(super) fn ethtool(unix: &Unix, page: &mut Page) -> Result<(), CollectError> 
         .map_err(|error| CollectError::at("link modes over netlink", &error))
 }
 
-fn link_modes(family: &Family, device: &str) -> io::Result<Vec<u8>> {
+fn link_modes(family: &GenericFamily, device: &str) -> io::Result<Vec<u8>> {
     let name = encode(HEADER_DEV_NAME, format!("{device}\0").as_bytes());
     family.get(
         MSG_LINKMODES_GET,

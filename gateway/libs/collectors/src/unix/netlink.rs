@@ -38,9 +38,9 @@ const DATAGRAM_BYTES: usize = 64 << 10;
 pub(super) type Messages = Vec<Vec<u8>>;
 
 /// A netlink socket.
-pub(super) struct Netlink(OwnedFd);
+pub(super) struct NetlinkSocket(OwnedFd);
 
-impl Netlink {
+impl NetlinkSocket {
     /// Opens a `NETLINK_ROUTE` socket, for links, routes and qdiscs.
     pub(super) fn route() -> io::Result<Self> {
         Self::open(None)
@@ -92,15 +92,15 @@ impl Netlink {
 }
 
 /// A generic netlink family, whose messages consist only of attributes.
-pub(super) struct Family {
-    netlink: Netlink,
+pub(super) struct GenericFamily {
+    netlink: NetlinkSocket,
     id: u16,
 }
 
-impl Family {
+impl GenericFamily {
     /// Fails with `NotFound` if the kernel has no family of this name.
     pub(super) fn open(name: &str) -> io::Result<Self> {
-        let netlink = Netlink::open(Some(net::netlink::GENERIC))?;
+        let netlink = NetlinkSocket::open(Some(net::netlink::GENERIC))?;
         let control = Self {
             netlink,
             id: GENL_ID_CTRL,
@@ -241,8 +241,8 @@ mod tests {
 
     #[test]
     fn resolves_links_and_families() {
-        assert_eq!(Netlink::route().unwrap().links().unwrap()[&1], "lo");
-        assert_eq!(Family::open("nlctrl").unwrap().id, GENL_ID_CTRL);
+        assert_eq!(NetlinkSocket::route().unwrap().links().unwrap()[&1], "lo");
+        assert_eq!(GenericFamily::open("nlctrl").unwrap().id, GENL_ID_CTRL);
     }
 
     #[test]

@@ -339,24 +339,24 @@ pub(super) fn ipvs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
         page.counter(&format!("node_ipvs_{name}"), help, &[], count(value));
     }
     let text = unix.options.paths.proc("net/ip_vs")?;
-    let mut service = Service::default();
+    let mut service = IpvsService::default();
     let mut sums: BTreeMap<Vec<(&str, String)>, [f64; 3]> = BTreeMap::new();
     for line in text.lines() {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         match *fields.as_slice() {
             [protocol @ ("TCP" | "UDP" | "SCTP"), place, ..] => {
-                service = Service::of(protocol, place);
+                service = IpvsService::of(protocol, place);
             }
             ["FWM", mark, ..] => {
-                service = Service {
+                service = IpvsService {
                     protocol: "FWM".to_owned(),
                     mark: mark.to_owned(),
                     port: "0".to_owned(),
-                    ..Service::default()
+                    ..IpvsService::default()
                 };
             }
             ["->", place, _, weight, active, inactive] if !place.starts_with("Remote") => {
-                let remote = Service::of("", place);
+                let remote = IpvsService::of("", place);
                 let label = |name: &String| {
                     let (name, value) = match name.as_str() {
                         "local_address" => ("local_address", &service.address),
@@ -404,14 +404,14 @@ pub(super) fn ipvs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
 
 /// An IPVS virtual service or backend.
 #[derive(Clone, Debug, Default)]
-struct Service {
+struct IpvsService {
     protocol: String,
     address: String,
     port: String,
     mark: String,
 }
 
-impl Service {
+impl IpvsService {
     /// Parses an address such as `C0A80016:0CEA` or `[26200000000000000000000000000001]:0050`.
     fn of(protocol: &str, place: &str) -> Self {
         let (address, port) = place.rsplit_once(':').unwrap_or((place, "0"));

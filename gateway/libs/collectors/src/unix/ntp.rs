@@ -43,7 +43,7 @@ pub struct NtpOptions {
 }
 
 /// A response and the local send and receive times.
-struct Exchange {
+struct NtpExchange {
     packet: [u8; PACKET_BYTES],
     sent: u64,
     received: u64,
@@ -73,7 +73,7 @@ fn resolve(server: &str) -> io::Result<SocketAddr> {
         .ok_or_else(|| io::Error::other("host name resolves to no address"))
 }
 
-fn send_request(options: &NtpOptions) -> io::Result<Exchange> {
+fn send_request(options: &NtpOptions) -> io::Result<NtpExchange> {
     let server = resolve(&options.server)?;
     let socket = match server {
         SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?,
@@ -94,7 +94,7 @@ fn send_request(options: &NtpOptions) -> io::Result<Exchange> {
     let sent = now();
     socket.send(&packet)?;
     let length = socket.recv(&mut packet)?;
-    let exchange = Exchange {
+    let exchange = NtpExchange {
         packet,
         sent,
         received: now(),
@@ -127,7 +127,7 @@ fn unix_seconds(timestamp: u64) -> f64 {
     }
 }
 
-impl Exchange {
+impl NtpExchange {
     fn timestamp(&self, offset: usize) -> u64 {
         self.packet[offset..]
             .first_chunk()
@@ -149,7 +149,7 @@ impl Exchange {
 fn write_metrics(
     page: &mut Page,
     options: &NtpOptions,
-    exchange: &Exchange,
+    exchange: &NtpExchange,
     leap_midnight: &mut f64,
 ) {
     let (leap, stratum) = (exchange.packet[0] >> 6, exchange.packet[1]);
@@ -256,7 +256,7 @@ mod tests {
             .map(u64::to_be_bytes)
             .concat();
         let packet = [&head[..], &times].concat().try_into().unwrap();
-        let exchange = Exchange {
+        let exchange = NtpExchange {
             packet,
             sent: TIME,
             received: TIME + 2 * QUARTER,

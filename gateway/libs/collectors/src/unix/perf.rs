@@ -34,7 +34,7 @@ pub struct PerfOptions {
 }
 
 #[derive(Clone, Copy)]
-enum Event {
+enum PerfEvent {
     Hardware(Hardware),
     Software(Software),
     Cache(CacheId, CacheOp, CacheResult),
@@ -42,31 +42,31 @@ enum Event {
 }
 
 /// The configuration name, the metric name and the event.
-type Profiler = (&'static str, &'static str, Event);
+type Profiler = (&'static str, &'static str, PerfEvent);
 
 /// The name of a profiler kind, its profilers, and the selected names.
 type Kind<'a> = (&'static str, &'static [Profiler], Option<&'a [String]>);
 
 #[rustfmt::skip]
 const HARDWARE: &[Profiler] = &[
-    ("CpuCycles", "cpucycles", Event::Hardware(Hardware::CPU_CYCLES)),
-    ("CpuInstr", "instructions", Event::Hardware(Hardware::INSTRUCTIONS)),
-    ("CacheRef", "cache_refs", Event::Hardware(Hardware::CACHE_REFERENCES)),
-    ("CacheMisses", "cache_misses", Event::Hardware(Hardware::CACHE_MISSES)),
-    ("BranchInstr", "branch_instructions", Event::Hardware(Hardware::BRANCH_INSTRUCTIONS)),
-    ("BranchMisses", "branch_misses", Event::Hardware(Hardware::BRANCH_MISSES)),
-    ("StalledCyclesBackend", "stalled_cycles_backend", Event::Hardware(Hardware::STALLED_CYCLES_BACKEND)),
-    ("StalledCyclesFrontend", "stalled_cycles_frontend", Event::Hardware(Hardware::STALLED_CYCLES_FRONTEND)),
-    ("RefCpuCycles", "ref_cpucycles", Event::Hardware(Hardware::REF_CPU_CYCLES)),
+    ("CpuCycles", "cpucycles", PerfEvent::Hardware(Hardware::CPU_CYCLES)),
+    ("CpuInstr", "instructions", PerfEvent::Hardware(Hardware::INSTRUCTIONS)),
+    ("CacheRef", "cache_refs", PerfEvent::Hardware(Hardware::CACHE_REFERENCES)),
+    ("CacheMisses", "cache_misses", PerfEvent::Hardware(Hardware::CACHE_MISSES)),
+    ("BranchInstr", "branch_instructions", PerfEvent::Hardware(Hardware::BRANCH_INSTRUCTIONS)),
+    ("BranchMisses", "branch_misses", PerfEvent::Hardware(Hardware::BRANCH_MISSES)),
+    ("StalledCyclesBackend", "stalled_cycles_backend", PerfEvent::Hardware(Hardware::STALLED_CYCLES_BACKEND)),
+    ("StalledCyclesFrontend", "stalled_cycles_frontend", PerfEvent::Hardware(Hardware::STALLED_CYCLES_FRONTEND)),
+    ("RefCpuCycles", "ref_cpucycles", PerfEvent::Hardware(Hardware::REF_CPU_CYCLES)),
 ];
 
 #[rustfmt::skip]
 const SOFTWARE: &[Profiler] = &[
-    ("PageFault", "page_faults", Event::Software(Software::PAGE_FAULTS)),
-    ("ContextSwitch", "context_switches", Event::Software(Software::CONTEXT_SWITCHES)),
-    ("CpuMigration", "cpu_migrations", Event::Software(Software::CPU_MIGRATIONS)),
-    ("MinorFault", "minor_faults", Event::Software(Software::PAGE_FAULTS_MIN)),
-    ("MajorFault", "major_faults", Event::Software(Software::PAGE_FAULTS_MAJ)),
+    ("PageFault", "page_faults", PerfEvent::Software(Software::PAGE_FAULTS)),
+    ("ContextSwitch", "context_switches", PerfEvent::Software(Software::CONTEXT_SWITCHES)),
+    ("CpuMigration", "cpu_migrations", PerfEvent::Software(Software::CPU_MIGRATIONS)),
+    ("MinorFault", "minor_faults", PerfEvent::Software(Software::PAGE_FAULTS_MIN)),
+    ("MajorFault", "major_faults", PerfEvent::Software(Software::PAGE_FAULTS_MAJ)),
 ];
 
 /// The metrics that `node_exporter` calls hits count all accesses.
@@ -90,12 +90,12 @@ const CACHES: &[Profiler] = &[
     ("BPUReadMiss", "cache_bpu_read_misses", misses(CacheId::BPU, CacheOp::READ)),
 ];
 
-const fn accesses(cache: CacheId, operation: CacheOp) -> Event {
-    Event::Cache(cache, operation, CacheResult::ACCESS)
+const fn accesses(cache: CacheId, operation: CacheOp) -> PerfEvent {
+    PerfEvent::Cache(cache, operation, CacheResult::ACCESS)
 }
 
-const fn misses(cache: CacheId, operation: CacheOp) -> Event {
-    Event::Cache(cache, operation, CacheResult::MISS)
+const fn misses(cache: CacheId, operation: CacheOp) -> PerfEvent {
+    PerfEvent::Cache(cache, operation, CacheResult::MISS)
 }
 
 impl PerfOptions {
@@ -146,7 +146,7 @@ pub(super) fn perf(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let mut counters = unix.perf.lock().unwrap_or_else(PoisonError::into_inner);
     // Retry, because permission may have been granted since.
     if counters.open.is_empty() && !counters.are_too_many {
-        *counters = Counters::open(&unix.options.perf, &unix.options.paths, Event::open)?;
+        *counters = Counters::open(&unix.options.perf, &unix.options.paths, PerfEvent::open)?;
     }
     for (name, cpu, counter) in &mut counters.open {
         // The counter of a CPU that went offline may be unreadable.
@@ -170,7 +170,7 @@ impl Counters {
     fn open(
         options: &PerfOptions,
         paths: &Paths,
-        mut open: impl FnMut(Event, usize) -> io::Result<Counter>,
+        mut open: impl FnMut(PerfEvent, usize) -> io::Result<Counter>,
     ) -> Result<Self, CollectError> {
         let sys = Directory::new(paths.sys.clone());
         let cpus = if options.cpus.is_empty() {
@@ -219,7 +219,7 @@ fn groups(
     options: &PerfOptions,
     sys: &Directory,
     errors: &mut Vec<String>,
-) -> Vec<(String, Vec<(String, Event)>)> {
+) -> Vec<(String, Vec<(String, PerfEvent)>)> {
     let mut groups = Vec::new();
     for (kind, profilers, chosen) in options.kinds() {
         let Some(chosen) = chosen else { continue };
@@ -242,7 +242,7 @@ fn groups(
                 group,
                 vec![(
                     format!("node_perf_{subsystem}_{event}"),
-                    Event::Tracepoint(id),
+                    PerfEvent::Tracepoint(id),
                 )],
             )),
             None => errors.push(format!("{group}: not readable in tracefs")),
@@ -263,7 +263,7 @@ fn explain(error: &io::Error) -> String {
     }
 }
 
-impl Event {
+impl PerfEvent {
     fn open(self, cpu: usize) -> io::Result<Counter> {
         let mut builder = match self {
             Self::Hardware(event) => Builder::new(event),
@@ -323,8 +323,10 @@ mod tests {
         let counters = Counters::open(&options, &paths, |event, cpu| {
             asked.push(cpu);
             Err(match event {
-                Event::Cache(CacheId::LL, CacheOp::READ, CacheResult::MISS) => Errno::NOENT.into(),
-                Event::Tracepoint(41) => Errno::ACCESS.into(),
+                PerfEvent::Cache(CacheId::LL, CacheOp::READ, CacheResult::MISS) => {
+                    Errno::NOENT.into()
+                }
+                PerfEvent::Tracepoint(41) => Errno::ACCESS.into(),
                 _ => panic!("the event was not selected"),
             })
         });

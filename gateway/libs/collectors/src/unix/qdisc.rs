@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{
     CollectError, Unix,
-    netlink::{Netlink, attribute, string, u32_at, u64_at, unsigned},
+    netlink::{NetlinkSocket, attribute, string, u32_at, u64_at, unsigned},
 };
 use crate::{files::count, page::Page};
 
@@ -33,7 +33,7 @@ const QUEUE: [(&str, &str); 5] = [
 ];
 
 pub(super) fn qdisc(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
-    let netlink = Netlink::route()?;
+    let netlink = NetlinkSocket::route()?;
     let links = netlink.links()?;
     for message in netlink.dump(RTM_GETQDISC, TCMSG_LEN)? {
         write_metrics(page, &links, &message);

@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     CollectError, Unix,
-    netlink::{Netlink, attribute, records, u32_at, unsigned},
+    netlink::{NetlinkSocket, attribute, records, u32_at, unsigned},
 };
 use crate::{files::count, page::Page};
 
@@ -24,7 +24,7 @@ const RTA_MULTIPATH: u16 = 9;
 
 /// A route via one of its next hops.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Route {
+struct RouteEntry {
     link: u32,
     source: Option<IpAddr>,
     destination: Option<(IpAddr, u8)>,
@@ -35,7 +35,7 @@ struct Route {
 }
 
 pub(super) fn routes(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
-    let netlink = Netlink::route()?;
+    let netlink = NetlinkSocket::route()?;
     write_metrics(
         page,
         &netlink.links()?,
@@ -45,7 +45,7 @@ pub(super) fn routes(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
 }
 
 fn write_metrics(page: &mut Page, links: &BTreeMap<u32, String>, messages: &[Vec<u8>]) {
-    let device = |route: &Route| links.get(&route.link).map_or("", String::as_str);
+    let device = |route: &RouteEntry| links.get(&route.link).map_or("", String::as_str);
     let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
     // There is no table label, so a route in several tables yields one series.
     let mut distinct = BTreeSet::new();
@@ -90,7 +90,7 @@ fn label(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
-fn parse(message: &[u8]) -> Option<Vec<Route>> {
+fn parse(message: &[u8]) -> Option<Vec<RouteEntry>> {
     let (header, attributes) = message.split_first_chunk::<RTMSG_LEN>()?;
     let [_, bits, _, _, _, origin, _, RTN_UNICAST, ..] = *header else {
         return None;
@@ -99,7 +99,7 @@ fn parse(message: &[u8]) -> Option<Vec<Route>> {
         0 => None,
         bits => Some((address(attributes, RTA_DST)?, bits)),
     };
-    let route = Route {
+    let route = RouteEntry {
         link: attribute(attributes, RTA_OIF)
             .and_then(|link| u32_at(link, 0))
             .unwrap_or_default(),
@@ -114,7 +114,7 @@ fn parse(message: &[u8]) -> Option<Vec<Route>> {
         return Some(vec![route]);
     };
     let over = |hop: &[u8]| {
-        Some(Route {
+        Some(RouteEntry {
             link: u32_at(hop, 4)?,
             gateway: address(hop.get(RTNEXTHOP_LEN..)?, RTA_GATEWAY),
             weight: Some(u16::from(*hop.get(3)?) + 1),

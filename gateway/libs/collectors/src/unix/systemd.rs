@@ -37,7 +37,7 @@ type ListedUnit = (
 
 /// A numeric property of a unit, and the metric that it becomes.
 struct UnitMetric {
-    /// The last part of the D-Bus interface name. `Unit` applies to all unit types.
+    /// The last part of the D-Bus interface name. `SystemdUnit` applies to all unit types.
     interface: &'static str,
     property: &'static str,
     is_enabled: fn(&Options) -> bool,
@@ -107,7 +107,7 @@ const UNIT_METRICS: &[UnitMetric] = &[
 ];
 
 /// The properties of a unit that are exposed.
-struct Unit<'a> {
+struct SystemdUnit<'a> {
     name: &'a str,
     state: &'a str,
     /// The service type, or the file system type of a mount.
@@ -215,7 +215,7 @@ async fn read_unit<'a>(
     bus: &BusClient,
     options: &Options,
     listed: &'a ListedUnit,
-) -> Result<Unit<'a>, CollectError> {
+) -> Result<SystemdUnit<'a>, CollectError> {
     let (name, _, _, state, _, _, path, ..) = listed;
     let unit_type = name.rsplit('.').next().unwrap_or_default();
     let property = async |interface: &str, property: &str| {
@@ -254,7 +254,7 @@ async fn read_unit<'a>(
     let kind = kind
         .and_then(|kind| String::try_from(kind).ok())
         .unwrap_or_default();
-    Ok(Unit {
+    Ok(SystemdUnit {
         name,
         state,
         kind,

@@ -4,7 +4,7 @@ use std::io;
 
 use super::{
     CollectError, Unix,
-    netlink::{Family, Messages, attribute, encode, string, unsigned},
+    netlink::{GenericFamily, Messages, attribute, encode, string, unsigned},
 };
 use crate::{files::count, page::Page};
 
@@ -40,7 +40,7 @@ const NUMBERS: [(&str, &[u16], f64); 9] = [
 ];
 
 pub(super) fn wifi(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
-    Family::open("nl80211")
+    GenericFamily::open("nl80211")
         .and_then(|family| {
             write_metrics(page, |command, attributes| family.dump(command, attributes))
         })

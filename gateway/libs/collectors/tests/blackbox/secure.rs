@@ -26,12 +26,12 @@ const SERVER: (i32, f64) = (2080, 3_471_292_800.0);
 const EXPIRED: (i32, f64) = (2020, 1_577_836_800.0);
 
 /// A certificate authority and its certificate file.
-struct Authority {
+struct TestAuthority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     file: NamedTempFile,
 }
 
-impl Authority {
+impl TestAuthority {
     fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -121,7 +121,7 @@ async fn serve_hello(mut stream: TlsStream<TcpStream>) {
 
 #[tokio::test]
 async fn exposes_certificate_metrics_even_if_verification_fails() {
-    let authority = Authority::new();
+    let authority = TestAuthority::new();
     let good = authority.server(SERVER.0, "http/1.1");
     let expired = authority.server(EXPIRED.0, "http/1.1");
     let good = serve_secure(good, serve_hello).await;
@@ -167,7 +167,7 @@ async fn exposes_certificate_metrics_even_if_verification_fails() {
 
 #[tokio::test]
 async fn host_header_sets_the_server_name() {
-    let authority = Authority::new();
+    let authority = TestAuthority::new();
     let port = serve_secure(authority.server(SERVER.0, "http/1.1"), serve_hello).await;
     let trusted = authority.trusted();
     for (host, reason) in [("b.lan", ""), ("c.test", "not valid for name")] {
@@ -180,7 +180,7 @@ async fn host_header_sets_the_server_name() {
 
 #[tokio::test]
 async fn server_name_does_not_apply_after_redirect_to_another_host() {
-    let authority = Authority::new();
+    let authority = TestAuthority::new();
     let port = serve_secure(authority.server(SERVER.0, "http/1.1"), redirect_once).await;
     let trusted = authority.trusted();
     let trusted = trusted.replace("ca_file", "server_name: x.lan, ca_file");
@@ -192,7 +192,7 @@ async fn server_name_does_not_apply_after_redirect_to_another_host() {
 
 #[tokio::test]
 async fn tunnels_through_proxy() {
-    let authority = Authority::new();
+    let authority = TestAuthority::new();
     let port = serve_secure(authority.server(SERVER.0, "http/1.1"), serve_hello).await;
     let proxy = serve(async |mut stream: TcpStream| {
         let request = head(&mut stream).await;
@@ -215,7 +215,7 @@ async fn tunnels_through_proxy() {
 
 #[tokio::test]
 async fn negotiates_http2() {
-    let authority = Authority::new();
+    let authority = TestAuthority::new();
     let acceptor = authority.server(SERVER.0, "h2");
     let port = serve_secure(acceptor, async |stream| {
         let answer = service_fn(async |request: http::Request<hyper::body::Incoming>| {
@@ -239,7 +239,7 @@ async fn negotiates_http2() {
 
 #[tokio::test]
 async fn upgrades_with_starttls() {
-    let authority = Authority::new();
+    let authority = TestAuthority::new();
     let acceptor = authority.server(SERVER.0, "smtp");
     let port = serve(move |stream| {
         let acceptor = acceptor.clone();
@@ -291,7 +291,7 @@ async fn serve_health(stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 
 
 #[tokio::test]
 async fn checks_grpc_health() {
-    let authority = Authority::new();
+    let authority = TestAuthority::new();
     let plain = serve(async |stream| serve_health(TokioIo::new(stream)).await).await;
     let secure = authority.server(SERVER.0, "h2");
     let secure = serve_secure(secure, async |stream| {
@@ -328,14 +328,14 @@ async fn checks_grpc_health() {
 
 #[tokio::test]
 async fn server_certificate_marked_as_ca_is_verified() {
-    let authority = Authority::new();
+    let authority = TestAuthority::new();
     let is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let port = serve_secure(
         authority.server_with(is_ca, SERVER.0, "http/1.1"),
         serve_hello,
     )
     .await;
-    for (trusted, error) in [(&authority, ""), (&Authority::new(), "UnknownIssuer")] {
+    for (trusted, error) in [(&authority, ""), (&TestAuthority::new(), "UnknownIssuer")] {
         let module = format!("{{prober: http, http: {{ {} }} }}", trusted.trusted());
         probe(&module, &format!("https://localhost:{port}"))
             .await

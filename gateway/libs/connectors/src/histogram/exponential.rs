@@ -11,7 +11,7 @@ const EXPONENT_BIAS: i32 = 1023;
 
 /// Bucket counts of non-negative values.
 #[derive(Debug)]
-pub(super) struct Exponential {
+pub(super) struct ExponentialBuckets {
     buckets_max: usize,
     scale: i32,
     zeros: u64,
@@ -21,7 +21,7 @@ pub(super) struct Exponential {
     range: Option<(f64, f64)>,
 }
 
-impl Exponential {
+impl ExponentialBuckets {
     pub(super) fn new(buckets_max: usize) -> Self {
         Self {
             // No scale fits values on both sides of 1 into a single bucket.
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn values_fall_within_bucket_bounds() {
-        let mut histogram = Exponential::new(4);
+        let mut histogram = ExponentialBuckets::new(4);
         for value in [1.0, 2.0, 4.0, 3.0, 0.0] {
             histogram.observe(value, 1);
         }
@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn bucket_count_stays_within_limit() {
         for buckets_max in [2, 3, 160] {
-            let mut histogram = Exponential::new(buckets_max);
+            let mut histogram = ExponentialBuckets::new(buckets_max);
             let mut value = 1e-6;
             for _ in 0..1000 {
                 histogram.observe(value, 1);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protos::{Attribute, Span};
 
-use crate::labels::{INSTANCE, Labels};
+use crate::labels::{INSTANCE, UniqueLabels};
 
 pub(super) const MESSAGING: &str = "messaging_system";
 pub(super) const DATABASE: &str = "database";
@@ -23,12 +23,12 @@ pub(super) fn key(trace: &[u8], span: &[u8]) -> Key {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Edge {
+pub(super) struct ServiceEdge {
     /// The sequence number among pending edges, or 0 if the edge never waited.
     pub(super) number: u64,
     pub(super) since: u64,
-    pub(super) client: Option<Side>,
-    pub(super) server: Option<Side>,
+    pub(super) client: Option<EdgeSide>,
+    pub(super) server: Option<EdgeSide>,
     /// The server name according to the client span's attributes.
     pub(super) peer: Option<String>,
     /// The connection type, which is empty for a direct request.
@@ -36,10 +36,10 @@ pub(super) struct Edge {
     pub(super) has_failed: bool,
 }
 
-impl Edge {
+impl ServiceEdge {
     /// The labels common to all metrics.
-    pub(super) fn labels<'e>(&'e self, instance: Option<&'e str>) -> Labels<'e> {
-        let mut labels = Labels::default();
+    pub(super) fn labels<'e>(&'e self, instance: Option<&'e str>) -> UniqueLabels<'e> {
+        let mut labels = UniqueLabels::default();
         for (name, side) in [("client", &self.client), ("server", &self.server)] {
             let service = side.as_ref().map_or("", |side| side.service.as_str());
             labels.add_text(name, service);
@@ -54,14 +54,14 @@ impl Edge {
 
 /// The client or server side of an edge.
 #[derive(Debug)]
-pub(super) struct Side {
+pub(super) struct EdgeSide {
     pub(super) service: String,
     pub(super) seconds: f64,
     pub(super) labels: Vec<(String, String)>,
     pub(super) has_parent: bool,
 }
 
-impl Side {
+impl EdgeSide {
     /// Creates a side from a span. Resource attributes take precedence over span attributes.
     pub(super) fn new(
         is_client: bool,

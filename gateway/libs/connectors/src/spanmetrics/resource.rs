@@ -14,8 +14,8 @@ use protos::{
 use super::{Settings, sampled::adjusted_count};
 use crate::{
     histogram::{self, Histogram},
-    labels::{Labels, attribute},
-    series::{Interval, SeriesBudget, Table},
+    labels::{UniqueLabels, attribute},
+    series::{FlushInterval, SeriesBudget, SeriesTable},
 };
 
 /// The instrumentation scope that the Collector uses and dashboards query.
@@ -25,13 +25,13 @@ const SCOPE: &str = "spanmetricsconnector";
 const EVENT_ATTRIBUTES: u32 = 3;
 
 #[derive(Debug)]
-pub(super) struct Resource {
+pub(super) struct ResourceState {
     attributes: Vec<KeyValue>,
     /// When the last span was received.
     pub(super) seen: u64,
-    calls: Table<u64>,
-    durations: Table<Histogram>,
-    events: Table<u64>,
+    calls: SeriesTable<u64>,
+    durations: SeriesTable<Histogram>,
+    events: SeriesTable<u64>,
 }
 
 /// A span to record, with its context.
@@ -44,15 +44,15 @@ pub(super) struct SpanObservation<'a> {
     pub(super) now: u64,
 }
 
-impl Resource {
+impl ResourceState {
     pub(super) fn new(attributes: &[Attribute<'_>]) -> Self {
         let attributes = attributes.iter();
         Self {
             attributes: attributes.map(|it| attribute(it.key, &it.value)).collect(),
             seen: 0,
-            calls: Table::default(),
-            durations: Table::default(),
-            events: Table::default(),
+            calls: SeriesTable::default(),
+            durations: SeriesTable::default(),
+            events: SeriesTable::default(),
         }
     }
 
@@ -60,7 +60,7 @@ impl Resource {
     pub(super) fn count<'a>(
         &mut self,
         counted: SpanObservation<'a>,
-        mut labels: Labels<'a>,
+        mut labels: UniqueLabels<'a>,
         room: &mut SeriesBudget,
         memory: &mut Vec<u8>,
     ) {
@@ -118,7 +118,11 @@ impl Resource {
         }
     }
 
-    pub(super) fn metrics(&mut self, settings: &Settings, interval: Interval) -> ResourceMetrics {
+    pub(super) fn metrics(
+        &mut self,
+        settings: &Settings,
+        interval: FlushInterval,
+    ) -> ResourceMetrics {
         let temporality = settings.temporality;
         let metric = |name, unit: &str, data: Data| Metric {
             name: settings.name(name),

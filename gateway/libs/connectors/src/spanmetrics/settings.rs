@@ -6,7 +6,7 @@ use protos::{AttributeValue, Scope, SpanHead, otlp::metrics::v1::AggregationTemp
 
 use crate::{
     Buckets, Dimension,
-    labels::{INSTANCE, Labels},
+    labels::{INSTANCE, UniqueLabels},
 };
 
 /// As in the Collector, spans are ignored unless their resource has this attribute.
@@ -109,8 +109,8 @@ impl Settings {
         service: &AttributeValue<'a>,
         of_scope: &[(&'static str, &'a str)],
         span: SpanHead<'a>,
-    ) -> Labels<'a> {
-        let mut labels = Labels::default();
+    ) -> UniqueLabels<'a> {
+        let mut labels = UniqueLabels::default();
         let texts = [
             (SPAN_NAME, span.name),
             (SPAN_KIND, kind(span.kind)),

@@ -3,7 +3,7 @@
 use super::{defaults, exporters, own_or_global};
 use crate::{
     body::{Block, Body, label},
-    prometheus::{self, Parts},
+    prometheus::{self, GeneratedComponents},
     report::Level,
     table::{Converter, Field, also, elsewhere, ignored},
     yaml::{Content, Node},
@@ -75,7 +75,7 @@ pub(super) fn convert(converter: &mut Converter, root: &Node, body: &mut Body) {
         body.push(Block::new(component, &label, known.without_empty_blocks()));
         let job = job(section, settings, &job_name);
         let whole = Node::map(job.line, [("global".to_owned(), defaults(root))]);
-        let mut parts = Parts::default();
+        let mut parts = GeneratedComponents::default();
         let targets = vec![format!("{component}.{label}.targets")];
         let job = prometheus::inherit(&whole, &job);
         prometheus::job(

@@ -88,7 +88,7 @@ const PORTS: [(&str, &str, &str); 6] = [
 
 /// The components of a Collector configuration, by ID.
 #[derive(Default)]
-struct Collector {
+struct CollectorConfig {
     line: usize,
     receivers: Vec<Named>,
     processors: Vec<Named>,
@@ -103,9 +103,9 @@ type Named = (String, Option<Node>);
 /// Builds the Collector configuration.
 pub(super) fn collector(converter: &mut Converter, root: &Node, instance: &Node) -> Node {
     converter.convert(TRACES, instance);
-    let mut collector = Collector {
+    let mut collector = CollectorConfig {
         line: instance.line,
-        ..Collector::default()
+        ..CollectorConfig::default()
     };
     let receivers = instance.get("receivers").map(Node::entries);
     for receiver in receivers.unwrap_or_default() {
@@ -249,7 +249,7 @@ fn name_policies(processor: &mut Node) {
 
 // === impl Collector ===
 
-impl Collector {
+impl CollectorConfig {
     fn list(&self, texts: &[String]) -> Node {
         let line = self.line;
         let texts = texts.iter().map(|text| Node::of(line, text));

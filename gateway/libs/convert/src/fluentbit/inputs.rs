@@ -14,7 +14,7 @@ use crate::{
 /// An input plugin and its conversion function.
 type Input = (
     &'static str,
-    fn(&mut Pipeline<'_>, &mut Converter, &Source<'_>),
+    fn(&mut Pipeline<'_>, &mut Converter, &TaggedInput<'_>),
 );
 
 const INPUTS: &[Input] = &[
@@ -51,14 +51,14 @@ const ALTERNATIVES: &[(&str, &str)] = &[
 ];
 
 /// An input with its tag.
-struct Source<'a> {
+struct TaggedInput<'a> {
     settings: &'a Node,
     key: String,
     tag: String,
 }
 
 pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
-    let inputs: Vec<_> = pipeline.inputs.iter().map(Source::new).collect();
+    let inputs: Vec<_> = pipeline.inputs.iter().map(TaggedInput::new).collect();
     for (at, source) in inputs.iter().enumerate() {
         let plugin = pipeline.inputs[at].plugin.clone();
         match INPUTS.iter().find(|(other, _)| *other == plugin) {
@@ -78,7 +78,7 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
 
 // === impl Source ===
 
-impl<'a> Source<'a> {
+impl<'a> TaggedInput<'a> {
     fn new(part: &Plugin<'a>) -> Self {
         let tag = part.tag();
         let (settings, key) = (part.settings, part.key.clone());
@@ -90,7 +90,7 @@ impl<'a> Source<'a> {
 fn lines(
     pipeline: &mut Pipeline<'_>,
     converter: &mut Converter,
-    source: &Source<'_>,
+    source: &TaggedInput<'_>,
     component: &str,
     mut body: Body,
     mut stages: Body,
@@ -121,7 +121,12 @@ fn lines(
 }
 
 /// Adds a `loki.relabel` component and refers to its rules.
-fn relabel(pipeline: &mut Pipeline<'_>, source: &Source<'_>, rules: Vec<Body>, body: &mut Body) {
+fn relabel(
+    pipeline: &mut Pipeline<'_>,
+    source: &TaggedInput<'_>,
+    rules: Vec<Body>,
+    body: &mut Body,
+) {
     if !rules.is_empty() {
         let mut relabel = Body::default();
         relabel.set("forward_to", "[]");
@@ -137,7 +142,7 @@ fn relabel(pipeline: &mut Pipeline<'_>, source: &Source<'_>, rules: Vec<Body>, b
     }
 }
 
-fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
+fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
     const TEXT: &str = "files are identified by their content and read to the end after rotation";
     const FIELDS: &[Field] = &[
         elsewhere("path"),
@@ -242,7 +247,7 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
     );
 }
 
-fn targets(converter: &mut Converter, source: &Source<'_>) -> String {
+fn targets(converter: &mut Converter, source: &TaggedInput<'_>) -> String {
     let exclude = source.settings.text_of("exclude_path").split(',');
     let whole = |path: &str| match path.trim() {
         "" => None,
@@ -295,7 +300,7 @@ pub(super) const POD_FIELDS: &[(&str, &str)] = &[
 fn pods(
     pipeline: &mut Pipeline<'_>,
     converter: &mut Converter,
-    source: &Source<'_>,
+    source: &TaggedInput<'_>,
     body: &mut Body,
 ) {
     let one = |path: &&String| *path != super::outputs::ALL_LABELS;
@@ -330,7 +335,7 @@ fn pods(
 fn parsers(
     pipeline: &Pipeline<'_>,
     converter: &mut Converter,
-    source: &Source<'_>,
+    source: &TaggedInput<'_>,
     stages: &mut Body,
 ) {
     let settings = source.settings;
@@ -368,7 +373,7 @@ fn parsers(
     }
 }
 
-fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
+fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
     const FIELDS: &[Field] = &[
         text("path"),
         elsewhere("systemd_filter"),
@@ -453,7 +458,7 @@ fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
     );
 }
 
-fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
+fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
     const FIELDS: &[Field] = &[
         elsewhere("listen"),
         elsewhere("port"),
@@ -515,7 +520,11 @@ fn address(converter: &Converter, settings: &Node, port: &str) -> String {
     converter.variables.expression(&address)
 }
 
-fn kubernetes_events(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
+fn kubernetes_events(
+    pipeline: &mut Pipeline<'_>,
+    converter: &mut Converter,
+    source: &TaggedInput<'_>,
+) {
     const ACCOUNT: &str = "the pod's service account is used; see the `client` block";
     const FIELDS: &[Field] = &[
         elsewhere("kube_namespace"),
@@ -559,7 +568,7 @@ fn kubernetes_events(pipeline: &mut Pipeline<'_>, converter: &mut Converter, sou
 fn telemetry(
     pipeline: &mut Pipeline<'_>,
     converter: &mut Converter,
-    source: &Source<'_>,
+    source: &TaggedInput<'_>,
     component: &str,
     signals: &[&'static str],
     mut body: Body,
@@ -629,7 +638,7 @@ const SERVER: &[Field] = &[
     unsupported("unix_path", "Unix sockets are not supported"),
 ];
 
-fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
+fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
     convert_settings(converter, SERVER, source.settings);
     let mut http = Body::default();
     http.set("endpoint", address(converter, source.settings, "4318"));
@@ -646,7 +655,7 @@ fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
     );
 }
 
-fn forward(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
+fn forward(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
     const COMPONENT: &str = "otelcol.receiver.fluentforward";
     if !(converter.exists)(COMPONENT) {
         let message = format!(
@@ -666,7 +675,7 @@ fn forward(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
 fn series(
     pipeline: &mut Pipeline<'_>,
     converter: &mut Converter,
-    source: &Source<'_>,
+    source: &TaggedInput<'_>,
     targets: String,
 ) {
     let mut body = Body::default();
@@ -692,7 +701,7 @@ fn series(
     pipeline.wiring.sources.push(scrape);
 }
 
-fn scrape(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
+fn scrape(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
     const FIELDS: &[Field] = &[
         elsewhere("host"),
         elsewhere("port"),
@@ -717,11 +726,11 @@ fn scrape(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
     }
 }
 
-fn node_exporter(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
+fn node_exporter(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
     exporter(pipeline, converter, source, "prometheus.exporter.unix");
 }
 
-fn own(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
+fn own(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
     let message = "the metrics have different names in Corten; update the dashboards and alerts that use \
          them";
     converter.report.error(source.settings.line, message);
@@ -731,7 +740,7 @@ fn own(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'
 fn exporter(
     pipeline: &mut Pipeline<'_>,
     converter: &mut Converter,
-    source: &Source<'_>,
+    source: &TaggedInput<'_>,
     component: &str,
 ) {
     const FIELDS: &[Field] = &[

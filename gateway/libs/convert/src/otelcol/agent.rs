@@ -1,16 +1,16 @@
 //! Pipeline components that exist only in Grafana Agent. They refer to the Agent's metrics and logs
 //! instances by receiver expression.
 
-use super::{Component, Source};
+use super::{CollectorComponent, ComponentSource};
 use crate::{
     body::{Block, Body, concat, label_in, list, quote},
-    prometheus::{self, Parts},
+    prometheus::{self, GeneratedComponents},
     table::{Converter, block, boolean, elsewhere, ignored, text, texts},
     yaml::Node,
 };
 
 /// Adds the labels of the sending target to spans.
-pub(super) const TARGETS: Component = Component {
+pub(super) const TARGETS: CollectorComponent = CollectorComponent {
     names: &["prom_sd"],
     component: "otelcol.processor.discovery",
     fields: &[
@@ -23,7 +23,7 @@ pub(super) const TARGETS: Component = Component {
 };
 
 /// Generates log lines from spans.
-pub(super) const SPANLOGS: Component = Component {
+pub(super) const SPANLOGS: CollectorComponent = CollectorComponent {
     names: &["automatic_logging"],
     component: "otelcol.connector.spanlogs",
     fields: &[
@@ -57,7 +57,7 @@ pub(super) const SPANLOGS: Component = Component {
 };
 
 /// Forwards series to a `metrics` instance.
-pub(super) const METRICS: Component = Component {
+pub(super) const METRICS: CollectorComponent = CollectorComponent {
     names: &["metrics_instance"],
     component: "otelcol.exporter.prometheus",
     fields: &[elsewhere("receivers"), elsewhere("const_labels")],
@@ -66,7 +66,7 @@ pub(super) const METRICS: Component = Component {
 };
 
 /// Forwards log lines to a `logs` instance, or prints them.
-pub(super) const LOGS: Component = Component {
+pub(super) const LOGS: CollectorComponent = CollectorComponent {
     names: &["logs_instance"],
     component: "otelcol.exporter.loki",
     fields: &[elsewhere("receivers")],
@@ -74,10 +74,14 @@ pub(super) const LOGS: Component = Component {
     companions: Some(lines),
 };
 
-fn targets(converter: &mut Converter, source: &Source<'_>, processor: &mut Body) -> Vec<Block> {
+fn targets(
+    converter: &mut Converter,
+    source: &ComponentSource<'_>,
+    processor: &mut Body,
+) -> Vec<Block> {
     let jobs = source.settings.get("scrape_configs");
     let jobs = jobs.map(Node::elements).unwrap_or_default();
-    let mut parts = Parts::default();
+    let mut parts = GeneratedComponents::default();
     let mut found = Vec::new();
     for job in jobs {
         converter.convert(prometheus::JOB, job);
@@ -95,7 +99,7 @@ fn targets(converter: &mut Converter, source: &Source<'_>, processor: &mut Body)
     parts.into_blocks()
 }
 
-fn receivers(source: &Source<'_>) -> Vec<String> {
+fn receivers(source: &ComponentSource<'_>) -> Vec<String> {
     let receivers = source.settings.get("receivers");
     let receivers = receivers.map(Node::elements).unwrap_or_default();
     let receivers = receivers.iter().filter_map(Node::text);
@@ -103,7 +107,11 @@ fn receivers(source: &Source<'_>) -> Vec<String> {
 }
 
 /// Keeps the metric names that Agent dashboards expect.
-fn series(converter: &mut Converter, source: &Source<'_>, exporter: &mut Body) -> Vec<Block> {
+fn series(
+    converter: &mut Converter,
+    source: &ComponentSource<'_>,
+    exporter: &mut Body,
+) -> Vec<Block> {
     let receiver = format!("prometheus.relabel.{}.receiver", source.label);
     exporter.set("forward_to", list(&[receiver]));
     let mut relabel = Body::default();
@@ -139,7 +147,7 @@ fn series(converter: &mut Converter, source: &Source<'_>, exporter: &mut Body) -
     vec![Block::new("prometheus.relabel", source.label, relabel)]
 }
 
-fn lines(_: &mut Converter, source: &Source<'_>, exporter: &mut Body) -> Vec<Block> {
+fn lines(_: &mut Converter, source: &ComponentSource<'_>, exporter: &mut Body) -> Vec<Block> {
     let receivers = receivers(source);
     if !receivers.is_empty() {
         exporter.set("forward_to", list(&receivers));

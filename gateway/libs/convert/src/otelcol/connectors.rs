@@ -1,6 +1,6 @@
 //! Converts Collector connectors.
 
-use super::{Component, agent};
+use super::{CollectorComponent, agent};
 use crate::{
     body::{Body, quote},
     table::{
@@ -10,30 +10,30 @@ use crate::{
     yaml::Node,
 };
 
-pub(super) const ALL: &[Component] = &[
+pub(super) const ALL: &[CollectorComponent] = &[
     agent::SPANLOGS,
-    Component {
+    CollectorComponent {
         names: &["count"],
         component: "otelcol.connector.count",
         fields: COUNT,
         signals: &["metrics"],
         companions: None,
     },
-    Component {
+    CollectorComponent {
         names: &["signaltometrics", "signal_to_metrics"],
         component: "otelcol.connector.signaltometrics",
         fields: SIGNALTOMETRICS,
         signals: &["metrics"],
         companions: None,
     },
-    Component {
+    CollectorComponent {
         names: &["spanmetrics", "span_metrics"],
         component: "otelcol.connector.spanmetrics",
         fields: SPANMETRICS,
         signals: &["metrics"],
         companions: None,
     },
-    Component {
+    CollectorComponent {
         names: &["servicegraph", "service_graph"],
         component: "otelcol.connector.servicegraph",
         fields: SERVICEGRAPH,

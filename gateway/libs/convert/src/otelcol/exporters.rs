@@ -1,7 +1,7 @@
 //! Converts Collector exporters.
 
 use super::{
-    Component, agent, kafka, loki, prometheus,
+    CollectorComponent, agent, kafka, loki, prometheus,
     transport::{CLIENT_TLS, GRPC_CLIENT, HTTP_CLIENT, QUEUE, RETRY},
 };
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
     yaml::Node,
 };
 
-pub(super) const ALL: &[Component] = &[
+pub(super) const ALL: &[CollectorComponent] = &[
     agent::METRICS,
     agent::LOGS,
     exporter(&["debug", "logging"], "otelcol.exporter.debug", DEBUG),
@@ -23,7 +23,7 @@ pub(super) const ALL: &[Component] = &[
         "otelcol.exporter.loadbalancing",
         LOADBALANCING,
     ),
-    Component {
+    CollectorComponent {
         companions: Some(loki::write),
         ..exporter(&["loki"], "otelcol.exporter.loki", loki::EXPORTER)
     },
@@ -33,7 +33,7 @@ pub(super) const ALL: &[Component] = &[
         "otelcol.exporter.otlphttp",
         OTLPHTTP,
     ),
-    Component {
+    CollectorComponent {
         companions: Some(prometheus::write),
         ..exporter(
             &["prometheusremotewrite", "prometheus_remote_write"],
@@ -53,8 +53,8 @@ const fn exporter(
     names: &'static [&'static str],
     component: &'static str,
     fields: &'static [Field],
-) -> Component {
-    Component {
+) -> CollectorComponent {
+    CollectorComponent {
         names,
         component,
         fields,

@@ -2,7 +2,7 @@
 //! name.
 
 use super::{
-    Component, known, label_of, prometheus,
+    CollectorComponent, known, label_of, prometheus,
     transport::{CLIENT_TLS, GRPC_CLIENT, GRPC_SERVER, HTTP_SERVER},
 };
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
     yaml::Node,
 };
 
-const ALL: &[Component] = &[
+const ALL: &[CollectorComponent] = &[
     extension(&["basicauth", "basic_auth"], "otelcol.auth.basic", BASIC),
     extension(
         &["bearertokenauth", "bearer_token_auth"],
@@ -56,8 +56,8 @@ const fn extension(
     names: &'static [&'static str],
     component: &'static str,
     fields: &'static [Field],
-) -> Component {
-    Component {
+) -> CollectorComponent {
+    CollectorComponent {
         names,
         component,
         fields,

@@ -1,6 +1,6 @@
 //! Converts the deprecated Loki exporter. Its client becomes a separate `loki.write`.
 
-use super::{Source, prometheus};
+use super::{ComponentSource, prometheus};
 use crate::{
     body::{Block, Body, list},
     table::{
@@ -61,7 +61,7 @@ fn headers(converter: &mut Converter, exporter: &Node, body: &mut Body) {
 /// Builds the component that sends the exporter's output.
 pub(super) fn write(
     converter: &mut Converter,
-    source: &Source<'_>,
+    source: &ComponentSource<'_>,
     exporter: &mut Body,
 ) -> Vec<Block> {
     let receiver = format!("loki.write.{}.receiver", source.label);

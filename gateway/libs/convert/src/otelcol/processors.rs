@@ -4,7 +4,7 @@ mod k8sattributes;
 mod resource;
 mod tail_sampling;
 
-use super::{Component, SIGNALS, agent};
+use super::{CollectorComponent, SIGNALS, agent};
 use crate::{
     body::{Body, quote},
     table::{
@@ -14,11 +14,11 @@ use crate::{
     yaml::{Content, Node},
 };
 
-pub(super) const ALL: &[Component] = &[
+pub(super) const ALL: &[CollectorComponent] = &[
     agent::TARGETS,
     processor(&["attributes"], "otelcol.processor.attributes", ATTRIBUTES),
     processor(&["batch"], "otelcol.processor.batch", BATCH),
-    Component {
+    CollectorComponent {
         signals: &["metrics"],
         ..processor(
             &["cumulativetodelta", "cumulative_to_delta"],
@@ -26,7 +26,7 @@ pub(super) const ALL: &[Component] = &[
             CUMULATIVETODELTA,
         )
     },
-    Component {
+    CollectorComponent {
         signals: &["metrics"],
         ..processor(
             &["deltatocumulative", "delta_to_cumulative"],
@@ -43,7 +43,7 @@ pub(super) const ALL: &[Component] = &[
         "otelcol.processor.groupbyattrs",
         &[texts("keys")],
     ),
-    Component {
+    CollectorComponent {
         signals: &["metrics"],
         ..processor(
             &["interval"],
@@ -64,7 +64,7 @@ pub(super) const ALL: &[Component] = &[
         "otelcol.processor.memory_limiter",
         MEMORY_LIMITER,
     ),
-    Component {
+    CollectorComponent {
         signals: &["metrics"],
         ..processor(
             &["metricstarttime", "metric_start_time"],
@@ -76,7 +76,7 @@ pub(super) const ALL: &[Component] = &[
             ],
         )
     },
-    Component {
+    CollectorComponent {
         names: &["probabilistic_sampler"],
         component: "otelcol.processor.probabilistic_sampler",
         fields: PROBABILISTIC_SAMPLER,
@@ -94,14 +94,14 @@ pub(super) const ALL: &[Component] = &[
         "otelcol.processor.resourcedetection",
         RESOURCEDETECTION,
     ),
-    Component {
+    CollectorComponent {
         names: &["span"],
         component: "otelcol.processor.span",
         fields: SPAN,
         signals: &["traces"],
         companions: None,
     },
-    Component {
+    CollectorComponent {
         names: &["tail_sampling"],
         component: "otelcol.processor.tail_sampling",
         fields: tail_sampling::FIELDS,
@@ -115,8 +115,8 @@ const fn processor(
     names: &'static [&'static str],
     component: &'static str,
     fields: &'static [Field],
-) -> Component {
-    Component {
+) -> CollectorComponent {
+    CollectorComponent {
         names,
         component,
         fields,

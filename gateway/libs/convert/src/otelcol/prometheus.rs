@@ -1,10 +1,10 @@
 //! Converts the Collector's Prometheus receiver and remote write exporter to separate scrape and
 //! write components.
 
-use super::{Source, parts};
+use super::{ComponentSource, parts};
 use crate::{
     body::{Block, Body, label_in, list},
-    prometheus::{self, Parts},
+    prometheus::{self, GeneratedComponents},
     table::{
         Converter, Field, boolean, custom, duration, elsewhere, group, ignored, map, text,
         unsupported, within,
@@ -13,7 +13,11 @@ use crate::{
 };
 
 /// Builds the receiver's scrape jobs, which forward to it.
-pub(super) fn scrapes(converter: &mut Converter, source: &Source<'_>, _: &mut Body) -> Vec<Block> {
+pub(super) fn scrapes(
+    converter: &mut Converter,
+    source: &ComponentSource<'_>,
+    _: &mut Body,
+) -> Vec<Block> {
     const CONFIG: &[Field] = &[
         group("global", prometheus::GLOBALS),
         elsewhere("scrape_configs"),
@@ -23,7 +27,7 @@ pub(super) fn scrapes(converter: &mut Converter, source: &Source<'_>, _: &mut Bo
     };
     converter.convert(CONFIG, config);
     let receiver = format!("otelcol.receiver.prometheus.{}.receiver", source.label);
-    let mut parts = Parts::default();
+    let mut parts = GeneratedComponents::default();
     for job in config
         .get("scrape_configs")
         .map(Node::elements)
@@ -116,7 +120,7 @@ pub(super) fn tls(converter: &mut Converter, exporter: &Node, body: &mut Body) {
 /// Builds the component that sends the exporter's output.
 pub(super) fn write(
     converter: &mut Converter,
-    source: &Source<'_>,
+    source: &ComponentSource<'_>,
     exporter: &mut Body,
 ) -> Vec<Block> {
     let receiver = format!("prometheus.remote_write.{}.receiver", source.label);
@@ -129,7 +133,7 @@ pub(super) fn write(
 /// Adds an exporter's credentials to the `endpoint` block of its write component.
 pub(super) fn authorize(
     converter: &mut Converter,
-    source: &Source<'_>,
+    source: &ComponentSource<'_>,
     component: &str,
     write: &mut Body,
 ) {

@@ -3,14 +3,14 @@
 mod lines;
 
 use super::{
-    Component, SIGNALS, kafka, prometheus,
+    CollectorComponent, SIGNALS, kafka, prometheus,
     transport::{GRPC_SERVER, HTTP_SERVER, HTTP_SETTINGS},
 };
 use crate::table::{
     Field, also, block, boolean, bytes, duration, elsewhere, group, ignored, number, section, text,
 };
 
-pub(super) const ALL: &[Component] = &[
+pub(super) const ALL: &[CollectorComponent] = &[
     receiver(&["datadog"], "otelcol.receiver.datadog", DATADOG, SIGNALS),
     receiver(
         &["filelog", "file_log"],
@@ -38,7 +38,7 @@ pub(super) const ALL: &[Component] = &[
         SIGNALS,
     ),
     receiver(&["otlp"], "otelcol.receiver.otlp", OTLP, SIGNALS),
-    Component {
+    CollectorComponent {
         companions: Some(prometheus::scrapes),
         ..receiver(
             &["prometheus"],
@@ -72,8 +72,8 @@ const fn receiver(
     component: &'static str,
     fields: &'static [Field],
     signals: &'static [&'static str],
-) -> Component {
-    Component {
+) -> CollectorComponent {
+    CollectorComponent {
         names,
         component,
         fields,

@@ -4,7 +4,7 @@ mod services;
 
 pub(super) use services::convert as services;
 
-use super::Job;
+use super::JobConversion;
 use crate::{
     body::{Block, Body, quote},
     discovery::{DOCKER, numbered},
@@ -140,7 +140,7 @@ const REFUSED: &[Field] = &[
     ignored("log_request_at_info_level_enabled", NO_EQUIVALENT),
 ];
 
-pub(super) fn journal(job: &mut Job<'_>, converter: &mut Converter) {
+pub(super) fn journal(job: &mut JobConversion<'_>, converter: &mut Converter) {
     let Some(journal) = job.node.entry("journal") else {
         return;
     };
@@ -154,7 +154,7 @@ pub(super) fn journal(job: &mut Job<'_>, converter: &mut Converter) {
 }
 
 /// Sets a source's static labels with relabel rules, for components that have no `labels` argument.
-fn set_labels(job: &mut Job<'_>, converter: &mut Converter, source: &Node) {
+fn set_labels(job: &mut JobConversion<'_>, converter: &mut Converter, source: &Node) {
     let labels = source.get("labels").map(Node::entries).unwrap_or_default();
     for label in labels {
         if !job.targets.is_empty() {
@@ -176,7 +176,7 @@ fn set_labels(job: &mut Job<'_>, converter: &mut Converter, source: &Node) {
     }
 }
 
-pub(super) fn push_api(job: &mut Job<'_>, converter: &mut Converter) {
+pub(super) fn push_api(job: &mut JobConversion<'_>, converter: &mut Converter) {
     let Some(push) = job.node.entry("loki_push_api") else {
         return;
     };
@@ -200,7 +200,7 @@ fn servers(converter: &mut Converter, settings: &Node, source: &mut Body) {
     }
 }
 
-pub(super) fn syslog(job: &mut Job<'_>, converter: &mut Converter) {
+pub(super) fn syslog(job: &mut JobConversion<'_>, converter: &mut Converter) {
     let Some(syslog) = job.node.entry("syslog") else {
         return;
     };
@@ -210,7 +210,7 @@ pub(super) fn syslog(job: &mut Job<'_>, converter: &mut Converter) {
     job.push("loki.source.syslog", source);
 }
 
-pub(super) fn gelf(job: &mut Job<'_>, converter: &mut Converter) {
+pub(super) fn gelf(job: &mut JobConversion<'_>, converter: &mut Converter) {
     let Some(gelf) = job.node.entry("gelf") else {
         return;
     };
@@ -221,7 +221,7 @@ pub(super) fn gelf(job: &mut Job<'_>, converter: &mut Converter) {
 }
 
 /// Adds a discovery component and a source for each Docker daemon.
-pub(super) fn docker(job: &mut Job<'_>, converter: &mut Converter) {
+pub(super) fn docker(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const READ: &[Field] = &[text("host"), duration("refresh_interval").default("60s")];
     let engines = job
         .node
@@ -246,7 +246,7 @@ pub(super) fn docker(job: &mut Job<'_>, converter: &mut Converter) {
 }
 
 /// Sets a source's receivers and relabel rules.
-fn connect(job: &mut Job<'_>, converter: &mut Converter, source: &mut Body) {
+fn connect(job: &mut JobConversion<'_>, converter: &mut Converter, source: &mut Body) {
     source.set("forward_to", job.receivers(converter));
     if let Some(rules) = job.rules(converter) {
         source.set("relabel_rules", format!("{rules}.rules"));

@@ -185,8 +185,8 @@ pub(super) fn convert(converter: &mut Converter, stages: &Node, body: &mut Body)
 
 fn values(converter: &mut Converter, value: &Node) -> String {
     let kind = match value.content {
-        Content::Map(_) => crate::table::Kind::Map,
-        _ => crate::table::Kind::Texts,
+        Content::Map(_) => crate::table::FieldKind::Map,
+        _ => crate::table::FieldKind::Texts,
     };
     converter.collection(kind, value)
 }

@@ -82,7 +82,7 @@ fn write(converter: &mut Converter, client: &Node, root: &Node) -> Body {
     let endpoint = converter.convert(ENDPOINT, client);
     write.block("endpoint", endpoint);
     let labels = client.get("external_labels");
-    let labels = labels.map(|labels| converter.collection(crate::table::Kind::Map, labels));
+    let labels = labels.map(|labels| converter.collection(crate::table::FieldKind::Map, labels));
     write.set("external_labels", labels.unwrap_or_else(|| "{}".to_owned()));
     if let Some(limits) = root.get("limits_config") {
         write.append(converter.part(LIMITS, limits));

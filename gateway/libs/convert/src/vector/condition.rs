@@ -1,6 +1,6 @@
 //! Converts VRL conditions and values to Go template expressions. Values are compared as strings.
 
-use super::vrl::Expr;
+use super::vrl::VrlExpr;
 use crate::{body::quote, events::name};
 
 /// Fields that every event of their source has.
@@ -14,28 +14,28 @@ const ALWAYS_SET: [&str; 6] = [
 ];
 
 /// Converts a condition. Returns `None` if no template is equivalent.
-pub(super) fn template(condition: &Expr) -> Option<String> {
+pub(super) fn template(condition: &VrlExpr) -> Option<String> {
     convert(condition, true)
 }
 
 /// A VRL function that fails on a missing field makes the whole condition false. A template can
 /// only make that one term false, which is equivalent if `false_decides` the whole condition.
-fn convert(condition: &Expr, false_decides: bool) -> Option<String> {
+fn convert(condition: &VrlExpr, false_decides: bool) -> Option<String> {
     let term = match condition.bare() {
-        Expr::Literal(word) if matches!(word.as_str(), "true" | "false") => word.clone(),
-        Expr::Not(inner) => return Some(format!("(not {})", convert(inner, false)?)),
-        Expr::Binary(left, sign @ ("&&" | "||"), right) => {
+        VrlExpr::Literal(word) if matches!(word.as_str(), "true" | "false") => word.clone(),
+        VrlExpr::Not(inner) => return Some(format!("(not {})", convert(inner, false)?)),
+        VrlExpr::Binary(left, sign @ ("&&" | "||"), right) => {
             let is_and = *sign == "&&";
             let left = convert(left, false_decides && is_and)?;
             let right = convert(right, false_decides)?;
             let function = if is_and { "and" } else { "or" };
             return Some(format!("({function} {left} {right})"));
         }
-        Expr::Binary(left, sign, right) => {
+        VrlExpr::Binary(left, sign, right) => {
             let function = if *sign == "==" { "eq" } else { "ne" };
             format!("({function} {} {})", operand(left)?, operand(right)?)
         }
-        Expr::Call(call, arguments) => predicate(call, arguments)?,
+        VrlExpr::Call(call, arguments) => predicate(call, arguments)?,
         _ => return None,
     };
     let mut guards = String::new();
@@ -47,17 +47,17 @@ fn convert(condition: &Expr, false_decides: bool) -> Option<String> {
 }
 
 /// Appends a test for each field whose absence makes a function in the term fail.
-fn required_fields(term: &Expr, guards: &mut String) {
+fn required_fields(term: &VrlExpr, guards: &mut String) {
     match term {
-        Expr::Call(call, parts) if matches!(call.as_str(), "includes" | "to_string") => {
+        VrlExpr::Call(call, parts) if matches!(call.as_str(), "includes" | "to_string") => {
             parts.iter().for_each(|part| required_fields(part, guards));
         }
-        Expr::Call(..) => term.paths(&mut |path| {
+        VrlExpr::Call(..) => term.paths(&mut |path| {
             if !ALWAYS_SET.contains(&path) {
                 guards.push_str(&format!(".{} ", name(path)));
             }
         }),
-        Expr::Binary(left, _, right) => {
+        VrlExpr::Binary(left, _, right) => {
             required_fields(left, guards);
             required_fields(right, guards);
         }
@@ -65,19 +65,19 @@ fn required_fields(term: &Expr, guards: &mut String) {
     }
 }
 
-fn predicate(call: &str, arguments: &[Expr]) -> Option<String> {
+fn predicate(call: &str, arguments: &[VrlExpr]) -> Option<String> {
     let [first, second] = arguments else {
         return None;
     };
     let (function, argument) = match (call, first, second) {
-        ("includes", Expr::List(values), _) => {
+        ("includes", VrlExpr::List(values), _) => {
             let value = operand(second)?;
             let tests = values
                 .iter()
                 .map(|other| Some(format!(" (eq {value} {})", operand(other)?)));
             return Some(format!("(or false{})", tests.collect::<Option<String>>()?));
         }
-        ("match", _, Expr::Pattern(pattern)) => ("regexMatch", quote(pattern)),
+        ("match", _, VrlExpr::Pattern(pattern)) => ("regexMatch", quote(pattern)),
         ("contains", ..) => ("contains", operand(second)?),
         ("starts_with", ..) => ("hasPrefix", operand(second)?),
         ("ends_with", ..) => ("hasSuffix", operand(second)?),
@@ -95,14 +95,16 @@ pub(super) fn value_name(path: &str) -> String {
 }
 
 /// Converts a value to a template expression of type string.
-pub(super) fn operand(value: &Expr) -> Option<String> {
+pub(super) fn operand(value: &VrlExpr) -> Option<String> {
     match value.bare() {
         // Labels cannot distinguish an empty value from a missing one.
-        Expr::Literal(text) if !text.is_empty() => Some(quote(text)),
-        Expr::Field(path) if path == "message" => Some(".Entry".to_owned()),
-        Expr::Field(path) if !path.is_empty() => Some(format!("(toString .{})", name(path))),
-        Expr::Variable(path) if path.contains('.') => Some(format!("(toString .{})", name(path))),
-        Expr::Call(call, arguments) => {
+        VrlExpr::Literal(text) if !text.is_empty() => Some(quote(text)),
+        VrlExpr::Field(path) if path == "message" => Some(".Entry".to_owned()),
+        VrlExpr::Field(path) if !path.is_empty() => Some(format!("(toString .{})", name(path))),
+        VrlExpr::Variable(path) if path.contains('.') => {
+            Some(format!("(toString .{})", name(path)))
+        }
+        VrlExpr::Call(call, arguments) => {
             let (function, input) = match (call.as_str(), arguments.as_slice()) {
                 ("downcase", [input]) => ("ToLower", input),
                 ("upcase", [input]) => ("ToUpper", input),

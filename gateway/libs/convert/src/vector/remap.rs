@@ -6,15 +6,15 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Vector,
+    VectorTopology,
     condition::{operand, value_name},
-    vrl::{self, Expr, Statement},
+    vrl::{self, VrlExpr, VrlStatement},
 };
 use crate::{
     body::{Body, quote},
     events::{self, name},
     report::Level,
-    scalar::Variables,
+    scalar::VariableSyntax,
     table::{Converter, sorted_object},
     timestamp,
     yaml::Node,
@@ -33,7 +33,7 @@ const ROLLED_BACK: Inexact =
     "Vector undoes it if a parser in this program fails, but the result applies it to every line";
 
 /// Parses a program into statements with their line numbers in the file.
-pub(super) fn statements(program: &Node) -> Vec<(usize, Statement)> {
+pub(super) fn statements(program: &Node) -> Vec<(usize, VrlStatement)> {
     let text = program.text().unwrap_or_default();
     // A multi-line string starts on the line after its opening marker.
     let first = program.line + usize::from(text.contains('\n'));
@@ -43,7 +43,7 @@ pub(super) fn statements(program: &Node) -> Vec<(usize, Statement)> {
         .collect()
 }
 
-struct Remap<'a> {
+struct RemapConverter<'a> {
     /// The fields that are used anywhere in the file.
     read: &'a BTreeSet<String>,
     /// The fields that this program uses.
@@ -52,22 +52,22 @@ struct Remap<'a> {
     encodes_fields: bool,
     /// Whether the program calls a parser with `!`, which aborts it on failure.
     may_abort: bool,
-    variables: Variables,
+    variables: VariableSyntax,
     /// The VRL variables that hold a pattern or a parser's result.
-    bindings: Vec<(String, Expr)>,
+    bindings: Vec<(String, VrlExpr)>,
     stages: &'a mut Body,
 }
 
 /// Adds the stages for a program, and reports an error for each statement that is not exact.
 pub(super) fn stages(
-    vector: &Vector<'_>,
+    vector: &VectorTopology<'_>,
     converter: &mut Converter,
     label: &str,
     program: &Node,
     stages: &mut Body,
 ) {
     let statements = statements(program);
-    let mut remap = Remap {
+    let mut remap = RemapConverter {
         read: &vector.read,
         read_here: BTreeSet::new(),
         encodes_fields: vector.sinks.iter().any(super::sinks::encodes_fields),
@@ -77,7 +77,7 @@ pub(super) fn stages(
         stages,
     };
     for (_, statement) in &statements {
-        if let Statement::Set(_, value) | Statement::Merge(_, value) = statement {
+        if let VrlStatement::Set(_, value) | VrlStatement::Merge(_, value) = statement {
             remap.may_abort |= value.may_abort();
             value.paths(&mut |path| {
                 remap.read_here.insert(path.to_owned());
@@ -85,7 +85,7 @@ pub(super) fn stages(
         }
     }
     for (line, statement) in statements {
-        if matches!(&statement, Statement::Do(Expr::Call(call, _)) if call == "log") {
+        if matches!(&statement, VrlStatement::Do(VrlExpr::Call(call, _)) if call == "log") {
             let message = "`log` is ignored: stages do not write log messages";
             converter.report.add(Level::Info, line, message);
         } else if let Err(reason) = remap.statement(&statement) {
@@ -99,23 +99,25 @@ pub(super) fn stages(
 
 // === impl Remap ===
 
-impl Remap<'_> {
-    fn statement(&mut self, statement: &Statement) -> Result<(), Inexact> {
+impl RemapConverter<'_> {
+    fn statement(&mut self, statement: &VrlStatement) -> Result<(), Inexact> {
         match statement {
-            Statement::Set(Expr::Variable(variable), value) => {
-                if !matches!(value.bare(), Expr::Pattern(_)) {
+            VrlStatement::Set(VrlExpr::Variable(variable), value) => {
+                if !matches!(value.bare(), VrlExpr::Pattern(_)) {
                     self.parse(variable, value.bare())?;
                 }
                 self.bindings.push((variable.clone(), value.bare().clone()));
                 return Ok(());
             }
-            Statement::Merge(Expr::Field(root), value) if root.is_empty() => self.merge(value)?,
-            Statement::Set(Expr::Field(root), value) if root.is_empty() => {
+            VrlStatement::Merge(VrlExpr::Field(root), value) if root.is_empty() => {
+                self.merge(value)?
+            }
+            VrlStatement::Set(VrlExpr::Field(root), value) if root.is_empty() => {
                 self.replace_event(value)?;
             }
-            Statement::Set(Expr::Field(target), value) => self.set(target, value.bare())?,
-            Statement::Do(Expr::Call(call, arguments)) if call == "del" => {
-                let [Expr::Field(path)] = arguments.as_slice() else {
+            VrlStatement::Set(VrlExpr::Field(target), value) => self.set(target, value.bare())?,
+            VrlStatement::Do(VrlExpr::Call(call, arguments)) if call == "del" => {
+                let [VrlExpr::Field(path)] = arguments.as_slice() else {
                     return Err(UNSUPPORTED);
                 };
                 self.delete(path)?;
@@ -129,9 +131,9 @@ impl Remap<'_> {
     }
 
     /// Converts `. = value`, which is exact only as a merge into the existing event.
-    fn replace_event(&mut self, value: &Expr) -> Result<(), Inexact> {
-        if let Expr::Call(call, arguments) = value.bare()
-            && let ("merge", [Expr::Field(root), from]) = (call.as_str(), arguments.as_slice())
+    fn replace_event(&mut self, value: &VrlExpr) -> Result<(), Inexact> {
+        if let VrlExpr::Call(call, arguments) = value.bare()
+            && let ("merge", [VrlExpr::Field(root), from]) = (call.as_str(), arguments.as_slice())
             && root.is_empty()
         {
             return self.merge(from);
@@ -143,14 +145,14 @@ impl Remap<'_> {
     }
 
     /// Merges a parser's result into the event.
-    fn merge(&mut self, value: &Expr) -> Result<(), Inexact> {
+    fn merge(&mut self, value: &VrlExpr) -> Result<(), Inexact> {
         let value = self.resolve(value.bare()).clone();
         self.parse("", &value)
     }
 
     /// Resolves a variable to the last value assigned to it.
-    fn resolve<'b>(&'b self, value: &'b Expr) -> &'b Expr {
-        let Expr::Variable(variable) = value else {
+    fn resolve<'b>(&'b self, value: &'b VrlExpr) -> &'b VrlExpr {
+        let VrlExpr::Variable(variable) = value else {
             return value;
         };
         let binding = self.bindings.iter().rfind(|(name, _)| name == variable);
@@ -158,20 +160,20 @@ impl Remap<'_> {
     }
 
     /// Adds the stages that extract the used fields below `prefix` from the line.
-    fn parse(&mut self, prefix: &str, parser: &Expr) -> Result<(), Inexact> {
-        let Expr::Call(call, arguments) = parser else {
+    fn parse(&mut self, prefix: &str, parser: &VrlExpr) -> Result<(), Inexact> {
+        let VrlExpr::Call(call, arguments) = parser else {
             return Err(UNSUPPORTED);
         };
         let Some((input, options)) = arguments.split_first() else {
             return Err(UNSUPPORTED);
         };
-        if !matches!(input.bare(), Expr::Field(path) if path == "message") {
+        if !matches!(input.bare(), VrlExpr::Field(path) if path == "message") {
             return Err(UNSUPPORTED);
         }
         let pattern = match (call.as_str(), options) {
             ("parse_json" | "parse_logfmt" | "parse_key_value", []) => None,
             ("parse_regex", [pattern]) => match self.resolve(pattern) {
-                Expr::Pattern(pattern) if !self.variables.affect(pattern) => {
+                VrlExpr::Pattern(pattern) if !self.variables.affect(pattern) => {
                     Some(pattern.replace("(?<", "(?P<"))
                 }
                 _ => return Err(UNSUPPORTED),
@@ -255,29 +257,29 @@ impl Remap<'_> {
         self.stages.block("stage.output", stage);
     }
 
-    fn set(&mut self, target: &str, value: &Expr) -> Result<(), Inexact> {
+    fn set(&mut self, target: &str, value: &VrlExpr) -> Result<(), Inexact> {
         match (target, value) {
             ("timestamp", value) => self.set_timestamp(value),
-            ("message", Expr::Field(path) | Expr::Variable(path)) if path != "message" => {
+            ("message", VrlExpr::Field(path) | VrlExpr::Variable(path)) if path != "message" => {
                 self.output(&name(path));
                 Err("if the field is missing, the result keeps the original line")
             }
             ("message", _) => Err(UNSUPPORTED),
-            (_, Expr::Call(call, _)) if call.starts_with("parse_") => self.parse(target, value),
+            (_, VrlExpr::Call(call, _)) if call.starts_with("parse_") => self.parse(target, value),
             _ => self.set_field(target, value),
         }
     }
 
-    fn set_timestamp(&mut self, value: &Expr) -> Result<(), Inexact> {
-        let Expr::Call(call, arguments) = value else {
+    fn set_timestamp(&mut self, value: &VrlExpr) -> Result<(), Inexact> {
+        let VrlExpr::Call(call, arguments) = value else {
             return Err(UNSUPPORTED);
         };
-        let ("parse_timestamp", [input, Expr::Literal(format)]) =
+        let ("parse_timestamp", [input, VrlExpr::Literal(format)]) =
             (call.as_str(), arguments.as_slice())
         else {
             return Err(UNSUPPORTED);
         };
-        let (Expr::Field(path) | Expr::Variable(path)) = input.bare() else {
+        let (VrlExpr::Field(path) | VrlExpr::Variable(path)) = input.bare() else {
             return Err(UNSUPPORTED);
         };
         if path == "message" || !timestamp::stage(&name(path), format, self.stages) {
@@ -292,11 +294,11 @@ impl Remap<'_> {
         Ok(())
     }
 
-    fn set_field(&mut self, target: &str, value: &Expr) -> Result<(), Inexact> {
+    fn set_field(&mut self, target: &str, value: &VrlExpr) -> Result<(), Inexact> {
         let (label, is_used) = (name(target), self.read.contains(target));
         let template = match value {
-            Expr::Literal(text) if text.is_empty() && is_used => return Err(UNSUPPORTED),
-            Expr::Literal(text) => self.variables.expression(text),
+            VrlExpr::Literal(text) if text.is_empty() && is_used => return Err(UNSUPPORTED),
+            VrlExpr::Literal(text) => self.variables.expression(text),
             other => {
                 let mut from = None;
                 other.paths(&mut |path| from = Some(value_name(path)));
@@ -307,7 +309,7 @@ impl Remap<'_> {
         if self.read.iter().any(|path| is_below(path, target)) {
             return Err("nested fields of an assigned value are not available");
         }
-        let is_literal = matches!(value, Expr::Literal(_));
+        let is_literal = matches!(value, VrlExpr::Literal(_));
         if is_used && is_literal && !self.read_here.contains(target) {
             events::values("stage.static_labels", vec![(label, template)], self.stages);
         } else if is_used || self.encodes_fields {

@@ -1,6 +1,6 @@
 //! Converts Vector sinks.
 
-use super::{QUEUED_IN_WAL, Vector, block, template};
+use super::{QUEUED_IN_WAL, VectorTopology, block, template};
 use crate::{
     body::{Body, label, list, quote},
     events::{self, label_name, name},
@@ -82,7 +82,11 @@ fn console(form: DataModel) -> &'static str {
     }
 }
 
-pub(super) fn convert<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry) {
+pub(super) fn convert<'a>(
+    vector: &mut VectorTopology<'a>,
+    converter: &mut Converter,
+    sink: &'a Entry,
+) {
     match converter.constant(&sink.value, "type") {
         "loki" => loki(vector, converter, sink),
         "prometheus_remote_write" => remote_write(vector, converter, sink),
@@ -250,7 +254,7 @@ fn request(converter: &mut Converter, client: &Node, body: &mut Body) {
     }
 }
 
-fn loki<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry) {
+fn loki<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'a Entry) {
     const ENDPOINT: &[Field] = &[
         elsewhere("endpoint"),
         elsewhere("path"),
@@ -350,7 +354,12 @@ fn encoding(converter: &mut Converter, sink: &Entry, stages: &mut Body) {
 }
 
 /// Adds the stages that set a sink's labels and structured metadata.
-fn keep<'a>(vector: &Vector<'a>, converter: &mut Converter, sink: &'a Entry, stages: &mut Body) {
+fn keep<'a>(
+    vector: &VectorTopology<'a>,
+    converter: &mut Converter,
+    sink: &'a Entry,
+    stages: &mut Body,
+) {
     // `source_type` is a constant only if all upstream sources have the same type.
     let kind = vector.kind_of_sources(sink);
     for key in ["structured_metadata", "labels"] {
@@ -424,7 +433,7 @@ fn keep<'a>(vector: &Vector<'a>, converter: &mut Converter, sink: &'a Entry, sta
     }
 }
 
-fn remote_write(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry) {
+fn remote_write(vector: &mut VectorTopology<'_>, converter: &mut Converter, sink: &Entry) {
     const WRITE: &[Field] = &[
         within(
             "endpoint",
@@ -460,7 +469,7 @@ fn remote_write(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry
         .push(block("prometheus.remote_write", &sink.key, write));
 }
 
-fn otlp<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry) {
+fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'a Entry) {
     const PROTOCOL: &[Field] = &[
         elsewhere("type"),
         elsewhere("uri"),

@@ -5,7 +5,7 @@ mod series;
 
 use std::time::Duration;
 
-use super::{Vector, block};
+use super::{VectorTopology, block};
 use crate::{
     body::{Body, list},
     table::{Converter, Field, also, elsewhere, ignored, section, text, unsupported},
@@ -17,7 +17,7 @@ use crate::{
 type Source = (
     &'static str,
     DataModel,
-    fn(&mut Vector<'_>, &mut Converter, &Entry),
+    fn(&mut VectorTopology<'_>, &mut Converter, &Entry),
 );
 
 const SOURCES: &[Source] = &[
@@ -90,7 +90,7 @@ pub(super) fn lacks(kind: &str, path: &str) -> bool {
         }
 }
 
-pub(super) fn convert(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn convert(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
     let kind = converter.constant(&source.value, "type");
     match SOURCES.iter().find(|(other, ..)| *other == kind) {
         Some((.., convert)) => convert(vector, converter, source),
@@ -126,7 +126,7 @@ fn duration(text: &str) -> Option<Duration> {
     Some(duration).filter(|duration| !duration.is_zero())
 }
 
-fn fluent(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
+fn fluent(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
     const FIELDS: &[Field] = &[
         text("address").named("endpoint"),
         unsupported("tls", "terminate TLS in a proxy"),
@@ -153,7 +153,7 @@ fn fluent(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
     );
 }
 
-fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
+fn otlp(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
     const SERVER: &[Field] = &[
         text("address").named("endpoint"),
         unsupported("tls", "set the server's `tls` block in the result"),
@@ -175,7 +175,7 @@ fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
 
 /// Adds an OTLP receiver with an output for each signal.
 fn telemetry(
-    vector: &mut Vector<'_>,
+    vector: &mut VectorTopology<'_>,
     component: &str,
     source: &Entry,
     mut body: Body,

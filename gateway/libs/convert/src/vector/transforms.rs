@@ -1,6 +1,6 @@
 //! Converts Vector transforms.
 
-use super::{Vector, block, condition, remap, vrl};
+use super::{VectorTopology, block, condition, remap, vrl};
 use crate::{
     body::{Body, label, list, quote},
     events::{keep, label_name, name},
@@ -65,9 +65,9 @@ pub(super) fn reads(transform: &Node, found: &mut dyn FnMut(&str)) {
     if transform.text_of("type") == "throttle" {
         super::fields(transform.text_of("key_field")).for_each(|path| found(&path));
     }
-    let mut fields = |expression: &vrl::Expr| expression.paths(&mut *found);
+    let mut fields = |expression: &vrl::VrlExpr| expression.paths(&mut *found);
     for (_, statement) in vrl::program(transform.text_of("source")) {
-        if let vrl::Statement::Set(_, value) | vrl::Statement::Merge(_, value) = statement {
+        if let vrl::VrlStatement::Set(_, value) | vrl::VrlStatement::Merge(_, value) = statement {
             fields(&value);
         }
     }
@@ -115,7 +115,7 @@ fn routes(transform: &Entry) -> Vec<(&str, &Node)> {
 }
 
 pub(super) fn convert<'a>(
-    vector: &mut Vector<'a>,
+    vector: &mut VectorTopology<'a>,
     converter: &mut Converter,
     transform: &'a Entry,
 ) {
@@ -147,7 +147,7 @@ fn convert_settings(converter: &mut Converter, fields: &'static [Field], transfo
 }
 
 /// Adds a `loki.process` that forwards to the consumers of one output.
-fn lines(vector: &mut Vector<'_>, transform: &Entry, output: &str, mut stages: Body) {
+fn lines(vector: &mut VectorTopology<'_>, transform: &Entry, output: &str, mut stages: Body) {
     let receivers = vector.receivers(&transform.key, output, DataModel::Lines);
     stages.set("forward_to", list(&receivers));
     let name = match output {
@@ -178,7 +178,7 @@ const REMAP: &[Field] = &[
     ignored("runtime", "stages have only one runtime"),
 ];
 
-fn remapped(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) {
+fn remapped(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &Entry) {
     convert_settings(converter, REMAP, transform);
     let mut stages = Body::default();
     if let Some(program) = transform.value.get("source") {
@@ -194,10 +194,10 @@ fn remapped(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entr
 }
 
 /// Converts assignments and deletions of metric tags to relabel rules.
-fn series(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) {
+fn series(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &Entry) {
     convert_settings(converter, REMAP, transform);
-    let tag = |expression: &vrl::Expr| match expression {
-        vrl::Expr::Field(path) => path.strip_prefix("tags.").map(label_name),
+    let tag = |expression: &vrl::VrlExpr| match expression {
+        vrl::VrlExpr::Field(path) => path.strip_prefix("tags.").map(label_name),
         _ => None,
     };
     let mut relabel = Body::default();
@@ -205,13 +205,15 @@ fn series(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
     for (line, statement) in remap::statements(&program) {
         let mut rule = Body::default();
         match &statement {
-            vrl::Statement::Set(target, vrl::Expr::Literal(value)) if tag(target).is_some() => {
+            vrl::VrlStatement::Set(target, vrl::VrlExpr::Literal(value))
+                if tag(target).is_some() =>
+            {
                 rule.set("target_label", quote(&tag(target).unwrap_or_default()));
                 // In a replacement, `$` starts a capture group reference.
                 let value = converter.variables.expression(value);
                 rule.set("replacement", value.replace('$', "$$"));
             }
-            vrl::Statement::Do(vrl::Expr::Call(call, tags))
+            vrl::VrlStatement::Do(vrl::VrlExpr::Call(call, tags))
                 if call == "del" && tags.iter().all(|path| tag(path).is_some()) =>
             {
                 let names: Vec<_> = tags.iter().filter_map(tag).collect();
@@ -237,7 +239,7 @@ fn series(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
         .push(block(SERIES, &transform.key, relabel));
 }
 
-fn filter(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) {
+fn filter(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &Entry) {
     const FIELDS: &[Field] = &[elsewhere("condition")];
     convert_settings(converter, FIELDS, transform);
     let mut stages = Body::default();
@@ -268,7 +270,7 @@ fn unreadable(converter: &mut Converter, condition: &Node, label: &str) {
 }
 
 /// Adds one component per route.
-fn route(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) {
+fn route(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &Entry) {
     const FIELDS: &[Field] = &[
         elsewhere("route"),
         elsewhere("routes"),
@@ -309,7 +311,7 @@ fn route(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) 
     }
 }
 
-fn sample(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) {
+fn sample(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &Entry) {
     const FIELDS: &[Field] = &[
         elsewhere("rate"),
         elsewhere("ratio"),
@@ -349,7 +351,7 @@ fn sample(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
     lines(vector, transform, "", stages);
 }
 
-fn throttle(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) {
+fn throttle(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &Entry) {
     const FIELDS: &[Field] = &[
         elsewhere("threshold"),
         elsewhere("window_secs"),

@@ -1,5 +1,5 @@
 //! Parses the subset of the Vector Remap Language (VRL) that stages can express: assignments,
-//! deletions, parsers and conditions. Anything else becomes [`Statement::Other`].
+//! deletions, parsers and conditions. Anything else becomes [`VrlStatement::Other`].
 
 use crate::events::segment;
 
@@ -8,7 +8,7 @@ const ABORT_ON_ERROR: &str = "!";
 
 /// An expression.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Expr {
+pub(super) enum VrlExpr {
     /// A string, number or boolean.
     Literal(String),
     /// A regular expression.
@@ -26,19 +26,19 @@ pub(super) enum Expr {
 
 /// A statement.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Statement {
+pub(super) enum VrlStatement {
     /// `target = value`
-    Set(Expr, Expr),
+    Set(VrlExpr, VrlExpr),
     /// `target |= value`
-    Merge(Expr, Expr),
+    Merge(VrlExpr, VrlExpr),
     /// A call that is evaluated for its side effects.
-    Do(Expr),
+    Do(VrlExpr),
     /// Unsupported syntax.
     Other,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Token {
+enum VrlToken {
     Text(String),
     Pattern(String),
     Number(String),
@@ -58,17 +58,17 @@ const SIGNS: &[&str] = &[
 const NESTING_MAX: usize = 50;
 
 /// Parses a program into statements with zero-based line numbers.
-pub(super) fn program(text: &str) -> Vec<(usize, Statement)> {
+pub(super) fn program(text: &str) -> Vec<(usize, VrlStatement)> {
     let tokens = lex(text);
     let mut statements = Vec::new();
     let (mut begin, mut depth) = (0, 0_i32);
     for (at, (token, _)) in tokens.iter().enumerate() {
         match token {
-            Token::Sign("(" | "[" | "{") => depth += 1,
-            Token::Sign(")" | "]" | "}") => depth -= 1,
-            Token::End | Token::Sign(";") if depth <= 0 && !continues(&tokens, at) => {
+            VrlToken::Sign("(" | "[" | "{") => depth += 1,
+            VrlToken::Sign(")" | "]" | "}") => depth -= 1,
+            VrlToken::End | VrlToken::Sign(";") if depth <= 0 && !continues(&tokens, at) => {
                 if at > begin {
-                    let parser = Parser::new(&tokens[begin..at]);
+                    let parser = VrlParser::new(&tokens[begin..at]);
                     statements.push((tokens[begin].1, parser.statement()));
                 }
                 begin = at + 1;
@@ -80,19 +80,19 @@ pub(super) fn program(text: &str) -> Vec<(usize, Statement)> {
 }
 
 /// Whether a statement continues after a line break.
-fn continues(tokens: &[(Token, usize)], at: usize) -> bool {
-    let operator = |token: Option<&(Token, usize)>| {
+fn continues(tokens: &[(VrlToken, usize)], at: usize) -> bool {
+    let operator = |token: Option<&(VrlToken, usize)>| {
         matches!(
             token,
             Some((
-                Token::Sign("==" | "!=" | "&&" | "||" | "??" | "|=" | "=" | "|" | "+"),
+                VrlToken::Sign("==" | "!=" | "&&" | "||" | "??" | "|=" | "=" | "|" | "+"),
                 _
             ))
         )
     };
     let next_word =
-        |word: &str| matches!(tokens.get(at + 1), Some((Token::Word(next), _)) if next == word);
-    tokens[at].0 == Token::End
+        |word: &str| matches!(tokens.get(at + 1), Some((VrlToken::Word(next), _)) if next == word);
+    tokens[at].0 == VrlToken::End
         && at + 1 < tokens.len()
         && (operator(at.checked_sub(1).and_then(|before| tokens.get(before)))
             || operator(tokens.get(at + 1))
@@ -100,27 +100,27 @@ fn continues(tokens: &[(Token, usize)], at: usize) -> bool {
 }
 
 /// Parses a condition. Returns `None` for unsupported syntax.
-pub(super) fn condition(text: &str) -> Option<Expr> {
+pub(super) fn condition(text: &str) -> Option<VrlExpr> {
     let tokens: Vec<_> = lex(text)
         .into_iter()
-        .filter(|(token, _)| *token != Token::End)
+        .filter(|(token, _)| *token != VrlToken::End)
         .collect();
-    let mut parser = Parser::new(&tokens);
+    let mut parser = VrlParser::new(&tokens);
     let expression = parser.expression(0)?;
     parser.is_done().then_some(expression)
 }
 
-fn lex(text: &str) -> Vec<(Token, usize)> {
+fn lex(text: &str) -> Vec<(VrlToken, usize)> {
     let mut tokens = Vec::new();
     let (mut rest, mut line) = (text, 0);
     while let Some(first) = rest.chars().next() {
         let (token, length) = match first {
-            '\n' => (Some(Token::End), 1),
+            '\n' => (Some(VrlToken::End), 1),
             '#' => (None, rest.find('\n').unwrap_or(rest.len())),
             '"' => match quoted(rest, 1) {
                 // String interpolation is not supported.
-                (Some(Token::Text(text)), length) if text.contains("{{") => {
-                    (Some(Token::Sign("%")), length)
+                (Some(VrlToken::Text(text)), length) if text.contains("{{") => {
+                    (Some(VrlToken::Sign("%")), length)
                 }
                 other => other,
             },
@@ -131,7 +131,7 @@ fn lex(text: &str) -> Vec<(Token, usize)> {
                     !(character.is_ascii_digit() || character == '.' || character == '_')
                 });
                 let end = end.unwrap_or(rest.len());
-                (Some(Token::Number(rest[..end].replace('_', ""))), end)
+                (Some(VrlToken::Number(rest[..end].replace('_', ""))), end)
             }
             first if first.is_ascii_alphabetic() || first == '_' => {
                 let end = rest.find(|character: char| {
@@ -140,38 +140,38 @@ fn lex(text: &str) -> Vec<(Token, usize)> {
                 let end = end.unwrap_or(rest.len());
                 let (path, more) = if rest[end..].starts_with('.') {
                     match field(&rest[end..]) {
-                        (Some(Token::Field(path)), more) => (format!(".{path}"), more),
+                        (Some(VrlToken::Field(path)), more) => (format!(".{path}"), more),
                         _ => (String::new(), 0),
                     }
                 } else {
                     (String::new(), 0)
                 };
                 (
-                    Some(Token::Word(format!("{}{path}", &rest[..end]))),
+                    Some(VrlToken::Word(format!("{}{path}", &rest[..end]))),
                     end + more,
                 )
             }
             first if first.is_whitespace() => (None, first.len_utf8()),
             first => match SIGNS.iter().find(|sign| rest.starts_with(**sign)) {
-                Some(sign) => (Some(Token::Sign(sign)), sign.len()),
-                None => (Some(Token::Sign("%")), first.len_utf8()),
+                Some(sign) => (Some(VrlToken::Sign(sign)), sign.len()),
+                None => (Some(VrlToken::Sign("%")), first.len_utf8()),
             },
         };
         tokens.extend(token.map(|token| (token, line)));
         line += rest[..length].matches('\n').count();
         rest = &rest[length..];
     }
-    tokens.push((Token::End, line));
+    tokens.push((VrlToken::End, line));
     tokens
 }
 
 /// Lexes a double-quoted string and returns its length.
-fn quoted(text: &str, begin: usize) -> (Option<Token>, usize) {
+fn quoted(text: &str, begin: usize) -> (Option<VrlToken>, usize) {
     let mut found = String::new();
     let mut characters = text[begin..].char_indices();
     while let Some((at, character)) = characters.next() {
         match character {
-            '"' => return (Some(Token::Text(found)), begin + at + 1),
+            '"' => return (Some(VrlToken::Text(found)), begin + at + 1),
             '\\' => match characters.next() {
                 Some((_, 'n')) => found.push('\n'),
                 Some((_, 't')) => found.push('\t'),
@@ -182,11 +182,11 @@ fn quoted(text: &str, begin: usize) -> (Option<Token>, usize) {
             character => found.push(character),
         }
     }
-    (Some(Token::Text(found)), text.len())
+    (Some(VrlToken::Text(found)), text.len())
 }
 
 /// Lexes `r'...'` or `s'...'`, in which only the quote is escaped.
-fn raw(text: &str) -> (Option<Token>, usize) {
+fn raw(text: &str) -> (Option<VrlToken>, usize) {
     let mut escaped = false;
     let end = text[2..].find(|character: char| {
         let ends = character == '\'' && !escaped;
@@ -196,9 +196,9 @@ fn raw(text: &str) -> (Option<Token>, usize) {
     let end = end.map_or(text.len(), |end| end + 2);
     let inner = text[2..end].replace("\\'", "'");
     let token = if text.starts_with('r') {
-        Token::Pattern(compact_pattern(&inner))
+        VrlToken::Pattern(compact_pattern(&inner))
     } else {
-        Token::Text(inner)
+        VrlToken::Text(inner)
     };
     (Some(token), (end + 1).min(text.len()))
 }
@@ -235,7 +235,7 @@ fn compact_pattern(pattern: &str) -> String {
 }
 
 /// Lexes a path such as `.a."b.c"`, and returns it without the leading dot.
-fn field(text: &str) -> (Option<Token>, usize) {
+fn field(text: &str) -> (Option<VrlToken>, usize) {
     let mut path = String::new();
     let mut rest = &text[1..];
     loop {
@@ -247,7 +247,7 @@ fn field(text: &str) -> (Option<Token>, usize) {
         rest = tail;
         if segment.is_empty() && rest.starts_with('"') {
             let (token, length) = quoted(rest, 1);
-            if let Some(Token::Text(key)) = token {
+            if let Some(VrlToken::Text(key)) = token {
                 path.push_str(&self::segment(&key));
             }
             rest = &rest[length..];
@@ -260,31 +260,31 @@ fn field(text: &str) -> (Option<Token>, usize) {
             None => break,
         }
     }
-    (Some(Token::Field(path)), text.len() - rest.len())
+    (Some(VrlToken::Field(path)), text.len() - rest.len())
 }
 
-struct Parser<'a> {
-    tokens: &'a [(Token, usize)],
+struct VrlParser<'a> {
+    tokens: &'a [(VrlToken, usize)],
     at: usize,
 }
 
 // === impl Parser ===
 
-impl<'a> Parser<'a> {
-    fn new(tokens: &'a [(Token, usize)]) -> Self {
+impl<'a> VrlParser<'a> {
+    fn new(tokens: &'a [(VrlToken, usize)]) -> Self {
         Self { tokens, at: 0 }
     }
 
-    fn peek(&self) -> Option<&'a Token> {
+    fn peek(&self) -> Option<&'a VrlToken> {
         let mut rest = self.tokens[self.at.min(self.tokens.len())..].iter();
-        rest.find(|(token, _)| *token != Token::End)
+        rest.find(|(token, _)| *token != VrlToken::End)
             .map(|(token, _)| token)
     }
 
-    fn next(&mut self) -> Option<&'a Token> {
+    fn next(&mut self) -> Option<&'a VrlToken> {
         while let Some((token, _)) = self.tokens.get(self.at) {
             self.at += 1;
-            if *token != Token::End {
+            if *token != VrlToken::End {
                 return Some(token);
             }
         }
@@ -292,7 +292,7 @@ impl<'a> Parser<'a> {
     }
 
     fn eat(&mut self, sign: &'static str) -> bool {
-        let there = self.peek() == Some(&Token::Sign(sign));
+        let there = self.peek() == Some(&VrlToken::Sign(sign));
         if there {
             self.next();
         }
@@ -303,100 +303,106 @@ impl<'a> Parser<'a> {
         self.peek().is_none()
     }
 
-    fn statement(mut self) -> Statement {
+    fn statement(mut self) -> VrlStatement {
         self.try_statement()
             .filter(|_| self.is_done())
-            .unwrap_or(Statement::Other)
+            .unwrap_or(VrlStatement::Other)
     }
 
-    fn try_statement(&mut self) -> Option<Statement> {
+    fn try_statement(&mut self) -> Option<VrlStatement> {
         let target = self.expression(0)?;
         // Skip the error variable of a fallible call.
         if self.eat(",") {
             self.expression(0)?;
         }
         if self.eat("=") {
-            return Some(Statement::Set(target, self.expression(0)?));
+            return Some(VrlStatement::Set(target, self.expression(0)?));
         }
         if self.eat("|=") {
-            return Some(Statement::Merge(target, self.expression(0)?));
+            return Some(VrlStatement::Merge(target, self.expression(0)?));
         }
-        matches!(target, Expr::Call(..)).then_some(Statement::Do(target))
+        matches!(target, VrlExpr::Call(..)).then_some(VrlStatement::Do(target))
     }
 
-    fn expression(&mut self, depth: usize) -> Option<Expr> {
+    fn expression(&mut self, depth: usize) -> Option<VrlExpr> {
         let mut left = self.all(depth)?;
         while self.eat("||") {
-            left = Expr::Binary(left.into(), "||", self.all(depth)?.into());
+            left = VrlExpr::Binary(left.into(), "||", self.all(depth)?.into());
         }
         Some(left)
     }
 
-    fn all(&mut self, depth: usize) -> Option<Expr> {
+    fn all(&mut self, depth: usize) -> Option<VrlExpr> {
         let mut left = self.comparison(depth)?;
         while self.eat("&&") {
-            left = Expr::Binary(left.into(), "&&", self.comparison(depth)?.into());
+            left = VrlExpr::Binary(left.into(), "&&", self.comparison(depth)?.into());
         }
         Some(left)
     }
 
-    fn comparison(&mut self, depth: usize) -> Option<Expr> {
+    fn comparison(&mut self, depth: usize) -> Option<VrlExpr> {
         let left = self.value(depth)?;
         for sign in ["==", "!="] {
             if self.eat(sign) {
-                return Some(Expr::Binary(left.into(), sign, self.value(depth)?.into()));
+                return Some(VrlExpr::Binary(
+                    left.into(),
+                    sign,
+                    self.value(depth)?.into(),
+                ));
             }
         }
         Some(left)
     }
 
-    fn value(&mut self, depth: usize) -> Option<Expr> {
+    fn value(&mut self, depth: usize) -> Option<VrlExpr> {
         if depth > NESTING_MAX {
             return None;
         }
         match self.next()? {
-            Token::Text(text) | Token::Number(text) => Some(Expr::Literal(text.clone())),
-            Token::Pattern(pattern) => Some(Expr::Pattern(pattern.clone())),
-            Token::Field(path) => Some(Expr::Field(path.clone())),
-            Token::Sign("!") => Some(Expr::Not(self.value(depth + 1)?.into())),
-            Token::Sign("(") => {
+            VrlToken::Text(text) | VrlToken::Number(text) => Some(VrlExpr::Literal(text.clone())),
+            VrlToken::Pattern(pattern) => Some(VrlExpr::Pattern(pattern.clone())),
+            VrlToken::Field(path) => Some(VrlExpr::Field(path.clone())),
+            VrlToken::Sign("!") => Some(VrlExpr::Not(self.value(depth + 1)?.into())),
+            VrlToken::Sign("(") => {
                 let inner = self.expression(depth + 1)?;
                 self.eat(")").then_some(inner)
             }
-            Token::Sign("[") => Some(Expr::List(self.list(depth, "]")?)),
-            Token::Word(word) if matches!(word.as_str(), "true" | "false") => {
-                Some(Expr::Literal(word.clone()))
+            VrlToken::Sign("[") => Some(VrlExpr::List(self.list(depth, "]")?)),
+            VrlToken::Word(word) if matches!(word.as_str(), "true" | "false") => {
+                Some(VrlExpr::Literal(word.clone()))
             }
-            Token::Word(word) if matches!(word.as_str(), "if" | "else" | "abort" | "null") => None,
-            Token::Word(word) => {
+            VrlToken::Word(word) if matches!(word.as_str(), "if" | "else" | "abort" | "null") => {
+                None
+            }
+            VrlToken::Word(word) => {
                 let at = self.at;
                 let fails = self.eat("!");
                 if self.eat("(") {
-                    let call = Expr::Call(word.clone(), self.list(depth, ")")?);
+                    let call = VrlExpr::Call(word.clone(), self.list(depth, ")")?);
                     if fails && word.starts_with("parse_") {
-                        return Some(Expr::Call(ABORT_ON_ERROR.to_owned(), vec![call]));
+                        return Some(VrlExpr::Call(ABORT_ON_ERROR.to_owned(), vec![call]));
                     }
                     return Some(call);
                 }
                 if fails {
                     self.at = at;
                 }
-                Some(Expr::Variable(word.clone()))
+                Some(VrlExpr::Variable(word.clone()))
             }
-            Token::Sign(_) | Token::End => None,
+            VrlToken::Sign(_) | VrlToken::End => None,
         }
     }
 
     /// Parses comma-separated values up to the closing bracket.
-    fn list(&mut self, depth: usize, end: &'static str) -> Option<Vec<Expr>> {
+    fn list(&mut self, depth: usize, end: &'static str) -> Option<Vec<VrlExpr>> {
         let mut values = Vec::new();
         while !self.eat(end) {
             let mut value = self.expression(depth + 1)?;
             if self.eat(":") {
                 // Arguments are interpreted by position, so a name must match its position.
                 let position = match &value {
-                    Expr::Variable(name) if matches!(name.as_str(), "value" | "to") => 0,
-                    Expr::Variable(name)
+                    VrlExpr::Variable(name) if matches!(name.as_str(), "value" | "to") => 0,
+                    VrlExpr::Variable(name)
                         if matches!(
                             name.as_str(),
                             "format" | "from" | "item" | "pattern" | "substring"
@@ -422,7 +428,7 @@ impl<'a> Parser<'a> {
 
 // === impl Expr ===
 
-impl Expr {
+impl VrlExpr {
     /// Strips type assertions and other wrappers that do not change the value.
     pub(super) fn bare(&self) -> &Self {
         const TYPES: [&str; 6] = [
@@ -468,8 +474,8 @@ impl Expr {
 mod tests {
     use super::*;
 
-    fn field(path: &str) -> Expr {
-        Expr::Field(path.to_owned())
+    fn field(path: &str) -> VrlExpr {
+        VrlExpr::Field(path.to_owned())
     }
 
     #[test]
@@ -483,25 +489,32 @@ mod tests {
         let statements: Vec<_> = found.into_iter().map(|(_, statement)| statement).collect();
         assert_eq!(
             statements[0],
-            Statement::Set(field("env"), Expr::Literal("a\"b".to_owned()))
+            VrlStatement::Set(field("env"), VrlExpr::Literal("a\"b".to_owned()))
         );
         assert!(
-            matches!(&statements[1], Statement::Do(Expr::Call(name, of)) if name == "del" && of.len() == 2)
+            matches!(&statements[1], VrlStatement::Do(VrlExpr::Call(name, of)) if name == "del" && of.len() == 2)
         );
         assert!(
-            matches!(&statements[2], Statement::Merge(Expr::Field(all), Expr::Call(..)) if all.is_empty())
+            matches!(&statements[2], VrlStatement::Merge(VrlExpr::Field(all), VrlExpr::Call(..)) if all.is_empty())
         );
-        let Statement::Set(Expr::Variable(name), Expr::Call(_, arguments)) = &statements[3] else {
+        let VrlStatement::Set(VrlExpr::Variable(name), VrlExpr::Call(_, arguments)) =
+            &statements[3]
+        else {
             panic!("{:?}", statements[3]);
         };
         assert_eq!((name.as_str(), &arguments[0]), ("p", &field("message")));
-        assert_eq!(arguments[1], Expr::Pattern("it's (?P<a>\\d+)".to_owned()));
-        assert_eq!(statements[4], Statement::Other);
-        assert_eq!(statements[5], Statement::Other);
-        assert!(matches!(&statements[6], Statement::Set(Expr::Field(path), _) if path == "e f.g"));
+        assert_eq!(
+            arguments[1],
+            VrlExpr::Pattern("it's (?P<a>\\d+)".to_owned())
+        );
+        assert_eq!(statements[4], VrlStatement::Other);
+        assert_eq!(statements[5], VrlStatement::Other);
+        assert!(
+            matches!(&statements[6], VrlStatement::Set(VrlExpr::Field(path), _) if path == "e f.g")
+        );
         assert!(matches!(
             &statements[7],
-            Statement::Set(_, Expr::Binary(..))
+            VrlStatement::Set(_, VrlExpr::Binary(..))
         ));
     }
 
@@ -524,11 +537,11 @@ mod tests {
     #[test]
     fn conditions_follow_precedence() {
         let found = condition(".a == \"x\" && !exists(.b) || string!(.c) != \"y\"").unwrap();
-        let Expr::Binary(left, "||", right) = found else {
+        let VrlExpr::Binary(left, "||", right) = found else {
             panic!("{found:?}");
         };
-        assert!(matches!(*left, Expr::Binary(_, "&&", _)));
-        assert!(matches!(*right, Expr::Binary(_, "!=", _)));
+        assert!(matches!(*left, VrlExpr::Binary(_, "&&", _)));
+        assert!(matches!(*right, VrlExpr::Binary(_, "!=", _)));
         for broken in [
             "",
             ".a ==",

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Reader,
     member::milliseconds,
-    session::{PartitionProgress, Session},
+    session::{ConsumerSession, PartitionProgress},
 };
 use crate::{
     Error,
@@ -31,7 +31,7 @@ use crate::{
 const BACKOFF: Duration = Duration::from_millis(500);
 
 /// The fetch result for one partition.
-enum Outcome {
+enum FetchOutcome {
     Read(Read),
     /// Fetch from another broker: the preferred replica, or else the new leader.
     Elsewhere(Option<i32>),
@@ -39,7 +39,7 @@ enum Outcome {
     OutOfRange,
 }
 
-impl<R: Reader> Session<'_, R> {
+impl<R: Reader> ConsumerSession<'_, R> {
     /// Fetches all partitions until `halt` is cancelled. Records already handed to the reader are
     /// processed completely.
     pub(super) async fn read(&self, halt: &CancellationToken) -> Result<(), Error> {
@@ -227,9 +227,9 @@ impl<R: Reader> Session<'_, R> {
                     continue;
                 };
                 match outcome(&partition, data, from)? {
-                    Outcome::Read(came) if came.next > from => read.push((partition, came)),
-                    Outcome::Read(_) => {}
-                    Outcome::Elsewhere(nearby) => {
+                    FetchOutcome::Read(came) if came.next > from => read.push((partition, came)),
+                    FetchOutcome::Read(_) => {}
+                    FetchOutcome::Elsewhere(nearby) => {
                         has_moved = true;
                         let mut known = lock(&self.nearby);
                         match nearby {
@@ -237,11 +237,11 @@ impl<R: Reader> Session<'_, R> {
                             None => known.remove(&partition),
                         };
                     }
-                    Outcome::OutOfRange if lock(&self.nearby).remove(&partition).is_some() => {
+                    FetchOutcome::OutOfRange if lock(&self.nearby).remove(&partition).is_some() => {
                         // The leader may have records that the nearby replica lacks.
                         has_moved = true;
                     }
-                    Outcome::OutOfRange => {
+                    FetchOutcome::OutOfRange => {
                         let Partition { topic, number } = &partition;
                         tracing::warn!(
                             topic = &**topic,
@@ -259,12 +259,14 @@ impl<R: Reader> Session<'_, R> {
     }
 }
 
-fn outcome(partition: &Partition, data: PartitionData, from: i64) -> Result<Outcome, Error> {
+fn outcome(partition: &Partition, data: PartitionData, from: i64) -> Result<FetchOutcome, Error> {
     let Partition { topic, number } = partition;
     match Error::check(data.error_code) {
         Ok(()) => {}
-        Err(Error::Answer(ResponseError::OffsetOutOfRange)) => return Ok(Outcome::OutOfRange),
-        Err(Error::Answer(answer)) if answer.is_retriable() => return Ok(Outcome::Elsewhere(None)),
+        Err(Error::Answer(ResponseError::OffsetOutOfRange)) => return Ok(FetchOutcome::OutOfRange),
+        Err(Error::Answer(answer)) if answer.is_retriable() => {
+            return Ok(FetchOutcome::Elsewhere(None));
+        }
         Err(error) => {
             let why = format!("failed to read partition {number} of {topic}: {error}");
             return Err(match error {
@@ -277,10 +279,10 @@ fn outcome(partition: &Partition, data: PartitionData, from: i64) -> Result<Outc
     }
     if data.preferred_read_replica.0 >= 0 {
         let nearby = Some(data.preferred_read_replica.0);
-        return Ok(Outcome::Elsewhere(nearby));
+        return Ok(FetchOutcome::Elsewhere(nearby));
     }
     let read = records::read(data.records.unwrap_or_default(), from);
     let read =
         read.map_err(|why| Error::Unreadable(format!("partition {number} of {topic}: {why}")))?;
-    Ok(Outcome::Read(read))
+    Ok(FetchOutcome::Read(read))
 }

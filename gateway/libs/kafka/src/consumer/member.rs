@@ -37,7 +37,7 @@ const LATEST: i16 = 3;
 const BACKOFF: Duration = Duration::from_millis(250);
 
 /// A member of a consumer group.
-pub(super) struct Member<'m> {
+pub(super) struct ConsumerMember<'m> {
     pub(super) cluster: &'m Cluster,
     pub(super) options: &'m Options,
     pub(super) group: GroupId,
@@ -49,7 +49,7 @@ pub(super) struct Member<'m> {
     coordinator: Mutex<Option<Arc<BrokerClient>>>,
 }
 
-impl<'m> Member<'m> {
+impl<'m> ConsumerMember<'m> {
     pub(super) fn new(cluster: &'m Cluster, options: &'m Options) -> Self {
         Self {
             cluster,
@@ -249,7 +249,7 @@ impl<'m> Member<'m> {
                 _ => (owned.clone(), subscription.generation_id),
             };
             let topics = subscription.topics.iter();
-            balance::Member {
+            balance::GroupMember {
                 id: member.member_id.to_string(),
                 topics: topics.map(|topic| Arc::from(&**topic)).collect(),
                 had,
@@ -257,7 +257,7 @@ impl<'m> Member<'m> {
                 reads: owned,
             }
         });
-        let members: Vec<balance::Member> = members.collect();
+        let members: Vec<balance::GroupMember> = members.collect();
         let names = members.iter().flat_map(|member| &member.topics);
         let names: BTreeSet<String> = names.map(ToString::to_string).collect();
         let names: Vec<String> = names.into_iter().collect();

@@ -21,9 +21,9 @@ use crate::{
     cluster::{End, Partition, Topics},
     records::Read,
 };
-use member::Member;
+use member::ConsumerMember;
 pub(crate) use member::assignment;
-use session::{Ended, Session};
+use session::{ConsumerSession, SessionEnd};
 
 /// How often to look for topics while none exists.
 const TOPIC_WAIT_INTERVAL: Duration = Duration::from_secs(5);
@@ -117,7 +117,7 @@ pub async fn run(
     reader: &impl Reader,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
-    let mut member = Member::new(cluster, options);
+    let mut member = ConsumerMember::new(cluster, options);
     let ended = read(&mut member, reader, stop).await;
     // Leaving spares the other members the session timeout.
     member.leave().await;
@@ -125,7 +125,7 @@ pub async fn run(
 }
 
 async fn read(
-    member: &mut Member<'_>,
+    member: &mut ConsumerMember<'_>,
     reader: &impl Reader,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
@@ -154,11 +154,11 @@ async fn read(
             joined = member.join(&layout) => joined?,
         };
         reader.assigned(&member.id, &partitions);
-        let session = Session::new(member, reader, layout, partitions).await?;
+        let session = ConsumerSession::new(member, reader, layout, partitions).await?;
         match session.run(stop).await? {
-            Ended::Stopped => break,
-            Ended::Changed => {}
-            Ended::Forgotten => member.forget(),
+            SessionEnd::Stopped => break,
+            SessionEnd::Changed => {}
+            SessionEnd::Forgotten => member.forget(),
         }
     }
     Ok(())

@@ -14,7 +14,7 @@ use kafka_protocol::{
 use tokio::time::{Instant, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Layout, Options, Reader, layout, member::Member};
+use super::{Layout, Options, Reader, layout, member::ConsumerMember};
 use crate::{
     Error,
     cluster::{Partition, by_topic, lock, topic_name},
@@ -25,7 +25,7 @@ const LAYOUT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The reason a session ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ended {
+pub(super) enum SessionEnd {
     /// The consumer was stopped.
     Stopped,
     /// The group is rebalancing, or the topics changed.
@@ -43,8 +43,8 @@ pub(super) struct PartitionProgress {
     committed: Option<i64>,
 }
 
-pub(super) struct Session<'s, R> {
-    pub(super) member: &'s Member<'s>,
+pub(super) struct ConsumerSession<'s, R> {
+    pub(super) member: &'s ConsumerMember<'s>,
     pub(super) reader: &'s R,
     /// The topics and partitions at the time of joining.
     layout: Layout,
@@ -53,10 +53,10 @@ pub(super) struct Session<'s, R> {
     pub(super) nearby: Mutex<BTreeMap<Partition, i32>>,
 }
 
-impl<'s, R: Reader> Session<'s, R> {
+impl<'s, R: Reader> ConsumerSession<'s, R> {
     /// Starts a session at the committed offsets.
     pub(super) async fn new(
-        member: &'s Member<'s>,
+        member: &'s ConsumerMember<'s>,
         reader: &'s R,
         layout: Layout,
         partitions: Vec<Partition>,
@@ -81,7 +81,7 @@ impl<'s, R: Reader> Session<'s, R> {
     }
 
     /// Consumes until the session ends.
-    pub(super) async fn run(&self, stop: &CancellationToken) -> Result<Ended, Error> {
+    pub(super) async fn run(&self, stop: &CancellationToken) -> Result<SessionEnd, Error> {
         let halt = CancellationToken::new();
         let reading = self.read(&halt);
         tokio::pin!(reading);
@@ -108,7 +108,7 @@ impl<'s, R: Reader> Session<'s, R> {
                  them again"
             ),
         }
-        if ended != Ok(Ended::Forgotten)
+        if ended != Ok(SessionEnd::Forgotten)
             && let Err(error) = self.commit().await
         {
             let group = &*self.options().group;
@@ -118,7 +118,7 @@ impl<'s, R: Reader> Session<'s, R> {
     }
 
     /// Sends heartbeats and commits offsets until the session must end.
-    async fn maintain(&self, stop: &CancellationToken) -> Result<Ended, Error> {
+    async fn maintain(&self, stop: &CancellationToken) -> Result<SessionEnd, Error> {
         let options = self.options();
         let mut beats = interval(options.heartbeat_interval);
         let mut commits = interval(options.commit_interval);
@@ -127,12 +127,12 @@ impl<'s, R: Reader> Session<'s, R> {
         let mut heard = Instant::now();
         loop {
             tokio::select! {
-                () = stop.cancelled() => return Ok(Ended::Stopped),
+                () = stop.cancelled() => return Ok(SessionEnd::Stopped),
                 _ = looks.tick() => {
                     // Treat a failed metadata request as no change.
                     let found = layout(self.member.cluster, &options.wanted).await;
                     if found.is_ok_and(|found| found != self.layout) {
-                        return Ok(Ended::Changed);
+                        return Ok(SessionEnd::Changed);
                     }
                 }
                 _ = commits.tick() => {
@@ -143,11 +143,11 @@ impl<'s, R: Reader> Session<'s, R> {
                 _ = beats.tick() => match self.heartbeat().await {
                     Ok(()) => heard = Instant::now(),
                     Err(Error::Answer(ResponseError::RebalanceInProgress)) => {
-                        return Ok(Ended::Changed);
+                        return Ok(SessionEnd::Changed);
                     }
                     Err(Error::Answer(
                         ResponseError::UnknownMemberId | ResponseError::IllegalGeneration,
-                    )) => return Ok(Ended::Forgotten),
+                    )) => return Ok(SessionEnd::Forgotten),
                     Err(Error::Answer(answer)) if !answer.is_retriable() => {
                         return Err(Error::Answer(answer));
                     }
@@ -245,7 +245,7 @@ impl<'s, R: Reader> Session<'s, R> {
 
 /// Fetches the committed offsets of `partitions`.
 async fn committed(
-    member: &Member<'_>,
+    member: &ConsumerMember<'_>,
     partitions: &[Partition],
 ) -> Result<BTreeMap<Partition, i64>, Error> {
     if partitions.is_empty() {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use super::{Function, Inputs, Kind, converter, literal_text, optional, required};
-use crate::tree::Comparison;
+use crate::tree::ComparisonOperator;
 use crate::value::{Map, MapBuilder, compare};
 use crate::{EvalError, Value, coerce};
 
@@ -90,7 +90,7 @@ pub(super) const TABLE: &[Function] = &[
 fn position(values: &[Value<'_>], wanted: &Value<'_>) -> Option<usize> {
     values
         .iter()
-        .position(|value| compare(value, Comparison::Equal, wanted))
+        .position(|value| compare(value, ComparisonOperator::Equal, wanted))
 }
 
 fn slice_to_map(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {

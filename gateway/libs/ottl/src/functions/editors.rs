@@ -11,7 +11,7 @@ use super::{
 use crate::context::Context;
 use crate::eval::{Expr, Scope};
 use crate::path::Path;
-use crate::record::Entry;
+use crate::record::EncodedAttribute;
 use crate::value::Map;
 use crate::{EvalError, Value};
 
@@ -23,7 +23,7 @@ pub(super) const TABLE: &[Function] = &[
             && !matches!(value, Value::Nil)
             && let Ok(value) = value.encoded()
         {
-            arguments[1] = Argument::ready(Entry::new(key, &value));
+            arguments[1] = Argument::ready(EncodedAttribute::new(key, &value));
         }
         Ok(())
     }),

@@ -20,7 +20,7 @@ pub(super) const TABLE: &[Function] = &[editor(
         let Map(entries) = target.map(context)?;
         let inputs = inputs(arguments, context);
         let prefix = inputs.text_or(1, "")?.into_owned();
-        let mut flat = Flat {
+        let mut flat = Flattener {
             map: MapBuilder::default(),
             seen: HashMap::new(),
             depth_max: inputs.int_or(2, i64::MAX)?,
@@ -47,7 +47,7 @@ fn join(prefix: &str, key: &str) -> String {
     }
 }
 
-struct Flat {
+struct Flattener {
     map: MapBuilder<'static>,
     /// Number of conflicts per key.
     seen: HashMap<String, usize>,
@@ -56,7 +56,7 @@ struct Flat {
     keeps_all: bool,
 }
 
-impl Flat {
+impl Flattener {
     fn add(&mut self, key: String, value: Value<'static>, depth: i64) {
         match value {
             Value::Map(Map(entries)) if depth < self.depth_max => {

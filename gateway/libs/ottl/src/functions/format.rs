@@ -22,7 +22,7 @@ const WIDTH_MAX: usize = 1000;
 
 /// The flags, width and precision between `%` and the verb.
 #[derive(Default)]
-struct Flags {
+struct FormatFlags {
     is_left: bool,
     has_plus: bool,
     has_blank: bool,
@@ -64,8 +64,8 @@ fn sprintf(format: &str, values: &[Value<'_>]) -> String {
     out
 }
 
-fn flags(mut rest: &str) -> (Flags, &str) {
-    let mut flags = Flags::default();
+fn flags(mut rest: &str) -> (FormatFlags, &str) {
+    let mut flags = FormatFlags::default();
     loop {
         match rest.as_bytes().first() {
             Some(b'-') => flags.is_left = true,
@@ -201,7 +201,7 @@ fn scientific(number: f64, precision: usize) -> String {
     format!("{mantissa}e{sign}{:02}", exponent.abs())
 }
 
-fn write(out: &mut String, verb: char, flags: &Flags, value: &Value<'_>) {
+fn write(out: &mut String, verb: char, flags: &FormatFlags, value: &Value<'_>) {
     let precision = flags.precision.unwrap_or(6);
     let cut = |text: &str| match flags.precision {
         Some(precision) => text.chars().take(precision).collect(),
@@ -267,13 +267,13 @@ fn write(out: &mut String, verb: char, flags: &Flags, value: &Value<'_>) {
 }
 
 /// Formats an integer in another base, as a sign followed by the magnitude.
-fn signed(number: i64, size: impl Fn(u64) -> String, flags: &Flags, prefix: &str) -> String {
+fn signed(number: i64, size: impl Fn(u64) -> String, flags: &FormatFlags, prefix: &str) -> String {
     let sign = if number < 0 { "-" } else { "" };
     let prefix = if flags.is_alternate { prefix } else { "" };
     format!("{sign}{prefix}{}", size(number.unsigned_abs()))
 }
 
-fn pad(out: &mut String, mut text: String, flags: &Flags, is_number: bool) {
+fn pad(out: &mut String, mut text: String, flags: &FormatFlags, is_number: bool) {
     if is_number && !text.starts_with(['-', '+']) {
         if flags.has_plus {
             text.insert(0, '+');

@@ -1,7 +1,7 @@
 //! Type tests and type conversions.
 
 use super::{Function, Inputs, Kind, converter, required};
-use crate::value::{Id, Map};
+use crate::value::{IdKind, Map};
 use crate::{EvalError, Value};
 
 const ANY: &[super::Parameter] = &[required("target", Kind::Any)];
@@ -55,13 +55,13 @@ pub(super) const TABLE: &[Function] = &[
         Ok(crate::coerce::boolean_like(&inputs.any(0)?)?.into())
     }),
     converter("TraceID", BYTES, |inputs| {
-        Ok(Value::Id(Id::Trace(id("TraceID", inputs)?)))
+        Ok(Value::Id(IdKind::Trace(id("TraceID", inputs)?)))
     }),
     converter("SpanID", BYTES, |inputs| {
-        Ok(Value::Id(Id::Span(id("SpanID", inputs)?)))
+        Ok(Value::Id(IdKind::Span(id("SpanID", inputs)?)))
     }),
     converter("ProfileID", BYTES, |inputs| {
-        Ok(Value::Id(Id::Profile(id("ProfileID", inputs)?)))
+        Ok(Value::Id(IdKind::Profile(id("ProfileID", inputs)?)))
     }),
 ];
 

@@ -19,12 +19,12 @@ pub(super) const TABLE: &[Function] = &[
             let Some(address) = address(&inputs.text(0)?) else {
                 return Ok(false.into());
             };
-            if let Ok(networks) = inputs.ready::<Vec<Network>>(1) {
+            if let Ok(networks) = inputs.ready::<Vec<CidrBlock>>(1) {
                 return Ok(networks.iter().any(|network| network.has(address)).into());
             }
             for network in inputs.parts(1) {
                 let network = coerce::text(network.get(inputs.scope)?)?;
-                let network = Network::new(&network).map_err(EvalError::new)?;
+                let network = CidrBlock::new(&network).map_err(EvalError::new)?;
                 if network.has(address) {
                     return Ok(true.into());
                 }
@@ -39,7 +39,7 @@ pub(super) const TABLE: &[Function] = &[
         let mut known = Vec::with_capacity(networks.len());
         for network in networks {
             if let Some(Value::Text(network)) = network.literal() {
-                known.push(Network::new(network)?);
+                known.push(CidrBlock::new(network)?);
             }
         }
         if known.len() == networks.len() {
@@ -69,12 +69,12 @@ fn address(text: &str) -> Option<IpAddr> {
 }
 
 /// A CIDR block.
-struct Network {
+struct CidrBlock {
     address: IpAddr,
     bits: u32,
 }
 
-impl Network {
+impl CidrBlock {
     fn new(text: &str) -> Result<Self, String> {
         let wrong = || format!("invalid CIDR address: {text}");
         let (address, bits) = text.split_once('/').ok_or_else(wrong)?;

@@ -7,7 +7,7 @@ use super::{Function, Kind, converter, editor, literal_text, optional, required}
 use crate::Value;
 use crate::context::Frame;
 use crate::measure::adjusted_count;
-use crate::record::Record;
+use crate::record::EncodedRecord;
 
 pub(super) const SPAN: &[Function] = &[converter("IsRootSpan", &[], |inputs| {
     let parent = inputs.scope.context.frame(Frame::Item).bytes(PARENT);
@@ -73,7 +73,7 @@ const KIND: u32 = 6;
 const ATTRIBUTES: u32 = 9;
 
 /// Derives the span name that the semantic conventions prescribe.
-fn derive(span: &Record<'_>) -> Option<String> {
+fn derive(span: &EncodedRecord<'_>) -> Option<String> {
     match span.number(KIND) {
         2 => http(span, "http.route")
             .or_else(|| rpc(span))
@@ -88,7 +88,7 @@ fn derive(span: &Record<'_>) -> Option<String> {
 }
 
 /// The value of the first of `keys` that exists.
-fn first<'s>(span: &'s Record<'_>, keys: &[&str]) -> Option<Cow<'s, str>> {
+fn first<'s>(span: &'s EncodedRecord<'_>, keys: &[&str]) -> Option<Cow<'s, str>> {
     let value = keys
         .iter()
         .find_map(|key| span.attribute(ATTRIBUTES, key))?;
@@ -102,12 +102,12 @@ fn joined(parts: [Option<Cow<'_, str>>; 2], between: &str) -> Option<String> {
     }
 }
 
-fn http(span: &Record<'_>, subject: &str) -> Option<String> {
+fn http(span: &EncodedRecord<'_>, subject: &str) -> Option<String> {
     let method = first(span, &["http.request.method", "http.method"])?;
     joined([Some(method), first(span, &[subject])], " ")
 }
 
-fn rpc(span: &Record<'_>) -> Option<String> {
+fn rpc(span: &EncodedRecord<'_>) -> Option<String> {
     let system = first(span, &["rpc.system.name", "rpc.system"])?;
     let method = first(span, &["rpc.method", "rpc.grpc.method"]);
     let service = first(span, &["rpc.service", "rpc.grpc.service"]);
@@ -119,7 +119,7 @@ fn rpc(span: &Record<'_>) -> Option<String> {
     })
 }
 
-fn database(span: &Record<'_>) -> Option<String> {
+fn database(span: &EncodedRecord<'_>) -> Option<String> {
     let system = first(span, &["db.system.name", "db.system"])?;
     if let Some(summary) = first(span, &["db.query.summary"]) {
         return Some(summary.into_owned());
@@ -131,12 +131,12 @@ fn database(span: &Record<'_>) -> Option<String> {
     joined([operation, target.map(Cow::Owned)], " ").or_else(|| Some(system.into_owned()))
 }
 
-fn server(span: &Record<'_>) -> Option<String> {
+fn server(span: &EncodedRecord<'_>) -> Option<String> {
     let address = first(span, &["server.address"])?;
     joined([Some(address), first(span, &["server.port"])], ":")
 }
 
-fn messaging(span: &Record<'_>) -> Option<String> {
+fn messaging(span: &EncodedRecord<'_>) -> Option<String> {
     let system = first(span, &["messaging.system"])?;
     let operation = first(span, &["messaging.operation.name", "messaging.operation"]);
     let is = |key: &str| first(span, &[key]).is_some_and(|value| value == "true");

@@ -253,27 +253,35 @@ fn characters<I: Iterator<Item = char>>(text: &str, convert: impl Fn(char) -> I)
 /// Converts `HTTPServer name` to `http_server_name`. Digits form separate words.
 fn snake(text: &str) -> String {
     #[derive(Clone, Copy, PartialEq, Eq)]
-    enum Case {
+    enum CharacterCase {
         Lower,
         Upper,
         Digit,
         Other,
     }
     let case = |byte: u8| match byte {
-        b'a'..=b'z' => Case::Lower,
-        b'A'..=b'Z' => Case::Upper,
-        b'0'..=b'9' => Case::Digit,
-        _ => Case::Other,
+        b'a'..=b'z' => CharacterCase::Lower,
+        b'A'..=b'Z' => CharacterCase::Upper,
+        b'0'..=b'9' => CharacterCase::Digit,
+        _ => CharacterCase::Other,
     };
     let text = text.trim();
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(text.len() + 2);
     for (index, byte) in bytes.iter().enumerate() {
         let before = index.checked_sub(1).map(|index| case(bytes[index]));
-        let next = bytes.get(index + 1).map_or(Case::Other, |next| case(*next));
+        let next = bytes
+            .get(index + 1)
+            .map_or(CharacterCase::Other, |next| case(*next));
         let own = case(*byte);
         // The last of several capitals starts the next word.
-        if (before, own, next) == (Some(Case::Upper), Case::Upper, Case::Lower) {
+        if (before, own, next)
+            == (
+                Some(CharacterCase::Upper),
+                CharacterCase::Upper,
+                CharacterCase::Lower,
+            )
+        {
             out.push(b'_');
         }
         match byte {
@@ -281,10 +289,10 @@ fn snake(text: &str) -> String {
             byte => out.push(byte.to_ascii_lowercase()),
         }
         let ends_word = match own {
-            Case::Lower => matches!(next, Case::Upper | Case::Digit),
-            Case::Digit => matches!(next, Case::Upper | Case::Lower),
-            Case::Upper => next == Case::Digit,
-            Case::Other => false,
+            CharacterCase::Lower => matches!(next, CharacterCase::Upper | CharacterCase::Digit),
+            CharacterCase::Digit => matches!(next, CharacterCase::Upper | CharacterCase::Lower),
+            CharacterCase::Upper => next == CharacterCase::Digit,
+            CharacterCase::Other => false,
         };
         if ends_word {
             out.push(b'_');

@@ -8,8 +8,8 @@ use super::{
     Argument, Function, Inputs, Kind, Parameter, converter, literal_text, optional, required,
 };
 use crate::EvalError;
-use document::{Document, Kind as Node, ROOT};
-use xpath::{Match, XPath};
+use document::{NodeKind as Node, ROOT, XmlDocument};
+use xpath::{XPath, XPathMatch};
 
 const TARGET: Parameter = required("target", Kind::Text);
 
@@ -32,8 +32,8 @@ pub(super) const TABLE: &[Function] = &[
             let mut out = String::new();
             for found in inputs.ready::<XPath>(1)?.find(&document) {
                 match found {
-                    Match::Attribute(..) => document::escape(&mut out, found.text(&document)),
-                    Match::Node(node) => match &document.node(node).kind {
+                    XPathMatch::Attribute(..) => document::escape(&mut out, found.text(&document)),
+                    XPathMatch::Node(node) => match &document.node(node).kind {
                         Node::Element { .. } | Node::Text(_) => document.write(node, &mut out),
                         Node::Data(text) => document::escape(&mut out, text),
                         _ => {}
@@ -55,9 +55,9 @@ pub(super) const TABLE: &[Function] = &[
             let mut nodes = Vec::new();
             for found in inputs.ready::<XPath>(1)?.find(&document) {
                 match found {
-                    Match::Attribute(node, name) => document.remove_attribute(node, &name),
-                    Match::Node(ROOT) => {}
-                    Match::Node(node) => nodes.push(node),
+                    XPathMatch::Attribute(node, name) => document.remove_attribute(node, &name),
+                    XPathMatch::Node(ROOT) => {}
+                    XPathMatch::Node(node) => nodes.push(node),
                 }
             }
             document.detach(&nodes);
@@ -77,11 +77,11 @@ pub(super) const TABLE: &[Function] = &[
                 return Ok("".into());
             }
             let mut document = document(inputs)?;
-            let inserted = Document::new(&inputs.text(2)?).map_err(EvalError::new)?;
+            let inserted = XmlDocument::new(&inputs.text(2)?).map_err(EvalError::new)?;
             // The inserted nodes can have only one parent, so only the first match receives them.
             let mut places = inputs.ready::<XPath>(1)?.find(&document).into_iter();
             match places.next() {
-                Some(Match::Node(node)) if document.node(node).can_hold() => {
+                Some(XPathMatch::Node(node)) if document.node(node).can_hold() => {
                     document.graft(node, &inserted);
                     Ok(document.text().into())
                 }
@@ -97,7 +97,7 @@ pub(super) const TABLE: &[Function] = &[
         |inputs| {
             let mut document = document(inputs)?;
             for found in inputs.ready::<XPath>(1)?.find(&document) {
-                if let Match::Attribute(node, name) = &found {
+                if let XPathMatch::Attribute(node, name) = &found {
                     let text = found.text(&document).to_owned();
                     document.remove_attribute(*node, name);
                     let element = document.add(*node, Node::element(name));
@@ -120,8 +120,8 @@ pub(super) const TABLE: &[Function] = &[
             let name = inputs.text_or(2, "")?;
             let name = if name.is_empty() { "value" } else { &*name };
             for found in inputs.ready::<XPath>(1)?.find(&document) {
-                if let Match::Node(node) = found {
-                    wrap_texts(&mut document, node, name);
+                if let XPathMatch::Node(node) = found {
+                    wrap_text_nodes(&mut document, node, name);
                 }
             }
             Ok(document.text().into())
@@ -137,13 +137,13 @@ fn read_path(arguments: &mut [Argument], default: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn document(inputs: Inputs<'_>) -> Result<Document, EvalError> {
-    let document = Document::new(&inputs.text(0)?);
+fn document(inputs: Inputs<'_>) -> Result<XmlDocument, EvalError> {
+    let document = XmlDocument::new(&inputs.text(0)?);
     document.map_err(|error| EvalError::new(format!("parse xml: {error}")))
 }
 
 /// Wraps each text node that has siblings in an element.
-fn wrap_texts(document: &mut Document, top: usize, name: &str) {
+fn wrap_text_nodes(document: &mut XmlDocument, top: usize, name: &str) {
     let mut open = vec![top];
     while let Some(node) = open.pop() {
         let children = document.node(node).children.clone();

@@ -25,7 +25,7 @@ fn expressions() -> BoxedStrategy<Expression> {
                 inner.clone().prop_map(Box::new),
             )
         };
-        let segment = (name(), keys()).prop_map(|(name, keys)| Segment { name, keys });
+        let segment = (name(), keys()).prop_map(|(name, keys)| PathSegment { name, keys });
         let argument = (prop::option::of(name()), inner.clone());
         let call = (
             "[A-Za-z][a-zA-Z0-9]{0,6}",
@@ -34,19 +34,19 @@ fn expressions() -> BoxedStrategy<Expression> {
         );
         let call = call.prop_filter("no keyword", |(name, ..)| !is_keyword(name));
         let operators = [
-            Operator::Add,
-            Operator::Subtract,
-            Operator::Multiply,
-            Operator::Divide,
+            ArithmeticOperator::Add,
+            ArithmeticOperator::Subtract,
+            ArithmeticOperator::Multiply,
+            ArithmeticOperator::Divide,
         ];
         let comparisons = [
-            Comparison::Equal,
-            Comparison::Less,
-            Comparison::GreaterOrEqual,
+            ComparisonOperator::Equal,
+            ComparisonOperator::Less,
+            ComparisonOperator::GreaterOrEqual,
         ];
         prop_oneof![
             prop::collection::vec(segment, 1..4).prop_map(Node::Path),
-            call.prop_map(|(name, arguments, keys)| Node::Call(Call {
+            call.prop_map(|(name, arguments, keys)| Node::Call(CallExpression {
                 name,
                 arguments,
                 keys

@@ -9,7 +9,7 @@ use crate::{EvalError, Value};
 
 /// An evaluated key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Selection<'v> {
+pub(crate) enum EvaluatedKey<'v> {
     Text(Cow<'v, str>),
     Index(i64),
 }
@@ -18,13 +18,13 @@ pub(crate) enum Selection<'v> {
 const LIST_FILLED_MAX: i64 = 10_000;
 
 impl Key {
-    pub(crate) fn selection<'v>(&'v self, scope: Scope<'v>) -> Result<Selection<'v>, EvalError> {
+    pub(crate) fn selection<'v>(&'v self, scope: Scope<'v>) -> Result<EvaluatedKey<'v>, EvalError> {
         Ok(match self {
-            Self::Text(text) => Selection::Text(text.into()),
-            Self::Index(index) => Selection::Index(*index),
+            Self::Text(text) => EvaluatedKey::Text(text.into()),
+            Self::Index(index) => EvaluatedKey::Index(*index),
             Self::Value(value) => match value.get(scope)? {
-                Value::Text(text) => Selection::Text(text),
-                Value::Int(index) => Selection::Index(index),
+                Value::Text(text) => EvaluatedKey::Text(text),
+                Value::Int(index) => EvaluatedKey::Index(index),
                 other => {
                     let kind = other.type_name();
                     return Err(EvalError::new(format!(
@@ -38,8 +38,8 @@ impl Key {
     /// Evaluates the key as a map key.
     pub(crate) fn name<'v>(&'v self, scope: Scope<'v>) -> Result<Cow<'v, str>, EvalError> {
         match self.selection(scope)? {
-            Selection::Text(text) => Ok(text),
-            Selection::Index(index) => Err(EvalError::new(format!(
+            EvaluatedKey::Text(text) => Ok(text),
+            EvaluatedKey::Index(index) => Err(EvalError::new(format!(
                 "cannot get map value: key {index} is not a string"
             ))),
         }
@@ -75,7 +75,7 @@ pub(crate) fn pick<'v>(
 ) -> Result<Value<'v>, EvalError> {
     for key in keys {
         value = match (value, key.selection(scope)?) {
-            (Value::Map(Map(entries)), Selection::Text(key)) => {
+            (Value::Map(Map(entries)), EvaluatedKey::Text(key)) => {
                 let mut entries = entries.into_iter();
                 match entries.find(|(found, _)| *found == key) {
                     Some((_, value)) => value,
@@ -83,11 +83,11 @@ pub(crate) fn pick<'v>(
                     None => return Ok(Value::Nil),
                 }
             }
-            (Value::List(mut values), Selection::Index(index)) => {
+            (Value::List(mut values), EvaluatedKey::Index(index)) => {
                 let index = index_of(index, values.len())?;
                 values.swap_remove(index)
             }
-            (Value::Bytes(bytes), Selection::Index(index)) => {
+            (Value::Bytes(bytes), EvaluatedKey::Index(index)) => {
                 Value::Int(bytes[index_of(index, bytes.len())?].into())
             }
             (value, key) => return Err(cannot(&value, &key)),
@@ -96,10 +96,10 @@ pub(crate) fn pick<'v>(
     Ok(value)
 }
 
-fn cannot(value: &Value<'_>, key: &Selection<'_>) -> EvalError {
+fn cannot(value: &Value<'_>, key: &EvaluatedKey<'_>) -> EvalError {
     let kind = match key {
-        Selection::Text(_) => "string",
-        Selection::Index(_) => "int",
+        EvaluatedKey::Text(_) => "string",
+        EvaluatedKey::Index(_) => "int",
     };
     let value = value_type(value);
     EvalError::new(format!("type {value} does not support {kind} indexing"))
@@ -108,23 +108,23 @@ fn cannot(value: &Value<'_>, key: &Selection<'_>) -> EvalError {
 /// Assigns to a nested element, creating missing maps and lists.
 pub(crate) fn put(
     mut value: &mut Value<'static>,
-    keys: &[Selection<'_>],
+    keys: &[EvaluatedKey<'_>],
     new: Value<'static>,
 ) -> Result<(), EvalError> {
     for key in keys {
         if matches!(value, Value::Nil) {
             *value = match key {
-                Selection::Text(_) => Value::Map(Map::default()),
-                Selection::Index(index) if (0..LIST_FILLED_MAX).contains(index) => {
+                EvaluatedKey::Text(_) => Value::Map(Map::default()),
+                EvaluatedKey::Index(index) if (0..LIST_FILLED_MAX).contains(index) => {
                     Value::List(vec![Value::Nil; *index as usize + 1])
                 }
-                Selection::Index(index) => {
+                EvaluatedKey::Index(index) => {
                     return Err(EvalError::new(format!("index {index} out of bounds")));
                 }
             };
         }
         value = match (value, key) {
-            (Value::Map(map), Selection::Text(key)) => {
+            (Value::Map(map), EvaluatedKey::Text(key)) => {
                 if map.get(key).is_none() {
                     map.set(key.clone().into_owned(), Value::Nil);
                 }
@@ -134,7 +134,7 @@ pub(crate) fn put(
                     None => return Ok(()),
                 }
             }
-            (Value::List(values), Selection::Index(index)) => {
+            (Value::List(values), EvaluatedKey::Index(index)) => {
                 let index = index_of(*index, values.len())?;
                 &mut values[index]
             }

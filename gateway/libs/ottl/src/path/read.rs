@@ -8,8 +8,8 @@ use super::{FieldRef, FieldType, Path, PointField, keys::pick, keys::value_type,
 use crate::EvalError;
 use crate::context::Context;
 use crate::eval::Scope;
-use crate::record::Record;
-use crate::value::{Id, Map, Time, Value};
+use crate::record::EncodedRecord;
+use crate::value::{IdKind, Map, Time, Value};
 
 /// Span kinds by number, as `kind.string` and `kind.deprecated_string` spell them.
 pub(super) const KINDS: [(&str, &str); 6] = [
@@ -75,8 +75,8 @@ impl FieldRef {
             FieldType::Time => Time::utc((record.number(number) as i64).into())
                 .map(Value::Time)
                 .into(),
-            FieldType::TraceId => Value::Id(Id::Trace(id(record.bytes(number)))),
-            FieldType::SpanId => Value::Id(Id::Span(id(record.bytes(number)))),
+            FieldType::TraceId => Value::Id(IdKind::Trace(id(record.bytes(number)))),
+            FieldType::SpanId => Value::Id(IdKind::Span(id(record.bytes(number)))),
             FieldType::TraceIdText => hex(&id::<16>(record.bytes(number))).into(),
             FieldType::SpanIdText => hex(&id::<8>(record.bytes(number))).into(),
             FieldType::Attributes => attributes(record, number),
@@ -92,11 +92,11 @@ impl FieldRef {
                 Value::Messages("ptrace.Status", vec![record.bytes(number).into()])
             }
             FieldType::StatusCode => {
-                let status = Record::new(record.bytes(number).into());
+                let status = EncodedRecord::new(record.bytes(number).into());
                 Value::Int((status.number(3) as i32).into())
             }
             FieldType::StatusMessage => {
-                let status = Record::new(record.bytes(number).into());
+                let status = EncodedRecord::new(record.bytes(number).into());
                 status.text(2).to_owned().into()
             }
             FieldType::Messages(name) => messages(record, name, number),
@@ -160,13 +160,13 @@ fn kind(number: u64) -> Option<&'static (&'static str, &'static str)> {
     KINDS.get(usize::try_from(number).ok()?)
 }
 
-fn attributes<'v>(record: &'v Record<'_>, number: u32) -> Value<'v> {
+fn attributes<'v>(record: &'v EncodedRecord<'_>, number: u32) -> Value<'v> {
     let entries = record.attributes(number);
     let entries = entries.map(|(key, value)| (Cow::Borrowed(key), Value::decode(value)));
     Value::Map(Map(entries.collect()))
 }
 
-fn messages<'v>(record: &'v Record<'_>, name: &'static str, number: u32) -> Value<'v> {
+fn messages<'v>(record: &'v EncodedRecord<'_>, name: &'static str, number: u32) -> Value<'v> {
     Value::Messages(name, record.all(number).map(Cow::Borrowed).collect())
 }
 
@@ -220,11 +220,11 @@ pub(super) const fn point_field(kind: MetricKind, field: PointField) -> Option<u
     })
 }
 
-fn read_point<'v>(record: &'v Record<'_>, kind: MetricKind, field: PointField) -> Value<'v> {
+fn read_point<'v>(record: &'v EncodedRecord<'_>, kind: MetricKind, field: PointField) -> Value<'v> {
     let Some(number) = point_field(kind, field) else {
         return Value::Nil;
     };
-    let buckets = || Record::new(record.bytes(number).into());
+    let buckets = || EncodedRecord::new(record.bytes(number).into());
     match field {
         PointField::Attributes => attributes(record, number),
         PointField::ValueDouble | PointField::Sum => {
@@ -269,7 +269,7 @@ const fn unzigzag(value: u64) -> i64 {
 }
 
 /// The values of a repeated 64-bit field, packed or not.
-fn fixed(record: &Record<'_>, number: u32) -> impl Iterator<Item = u64> {
+fn fixed(record: &EncodedRecord<'_>, number: u32) -> impl Iterator<Item = u64> {
     let fields = record.fields().filter(move |field| field.number == number);
     fields.flat_map(|field| match field.value {
         Wire::Fixed64(value) => vec![value],
@@ -284,7 +284,7 @@ fn fixed(record: &Record<'_>, number: u32) -> impl Iterator<Item = u64> {
     })
 }
 
-fn varints(record: &Record<'_>, number: u32) -> Vec<Value<'static>> {
+fn varints(record: &EncodedRecord<'_>, number: u32) -> Vec<Value<'static>> {
     let mut values = Vec::new();
     for field in record.fields().filter(|field| field.number == number) {
         match field.value {

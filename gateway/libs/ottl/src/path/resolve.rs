@@ -4,7 +4,7 @@ use super::{FieldRef, FieldType, table};
 use crate::CompileError;
 use crate::context::Level;
 use crate::error::nearest;
-use crate::tree::Segment;
+use crate::tree::PathSegment;
 
 /// Whether paths need a context prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub(crate) fn resolve(
     level: Level,
     names: Names,
     at: usize,
-    segments: &[Segment],
+    segments: &[PathSegment],
 ) -> Result<FieldRef, CompileError> {
     let whole = || {
         let names: Vec<&str> = segments.iter().map(|segment| &*segment.name).collect();
@@ -113,11 +113,15 @@ pub(crate) fn resolve(
 }
 
 /// Checks that keys appear only where the path can be indexed.
-fn with_keys(at: usize, segments: &[Segment], place: FieldRef) -> Result<FieldRef, CompileError> {
+fn with_keys(
+    at: usize,
+    segments: &[PathSegment],
+    place: FieldRef,
+) -> Result<FieldRef, CompileError> {
     let Some((last, before)) = segments.split_last() else {
         return Ok(place);
     };
-    let takes = |segment: &&Segment| segment.keys.is_empty();
+    let takes = |segment: &&PathSegment| segment.keys.is_empty();
     let invalid = before.iter().find(|segment| !takes(segment));
     let invalid = invalid.or((!place.form.takes_keys() && !takes(&last)).then_some(last));
     if let Some(segment) = invalid {

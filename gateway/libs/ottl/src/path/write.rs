@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use protos::{MetricKind, write};
 
-use super::keys::{Selection, put, value_type};
+use super::keys::{EvaluatedKey, put, value_type};
 use super::read::{KINDS, point_field, points_name};
 use super::{FieldRef, FieldType, Key, Path, PointField, table, tracestate};
 use crate::EvalError;
@@ -12,8 +12,8 @@ use crate::coerce::{double, int};
 use crate::context::Context;
 use crate::eval::Scope;
 use crate::lexer::unhex;
-use crate::record::{Entry, Record};
-use crate::value::{Id, Map, Value};
+use crate::record::{EncodedAttribute, EncodedRecord};
+use crate::value::{IdKind, Map, Value};
 
 impl Path {
     /// Sets the value.
@@ -49,7 +49,7 @@ impl Path {
                 value.encode(&mut encoded)?;
             } else {
                 let keys = rest.iter().map(|key| key.selection(scope));
-                let keys: Vec<Selection<'_>> = keys.collect::<Result<_, _>>()?;
+                let keys: Vec<EvaluatedKey<'_>> = keys.collect::<Result<_, _>>()?;
                 let old = context.frame(place.frame).attribute(number, &name);
                 let mut whole = old.map_or(Value::Nil, Value::decode).into_owned();
                 put(&mut whole, &keys, value.clone().into_owned())?;
@@ -82,7 +82,7 @@ impl Path {
                     return Err(EvalError::new(message));
                 }
                 let keys = self.keys.iter().map(|key| key.selection(scope));
-                let keys: Vec<Selection<'_>> = keys.collect::<Result<_, _>>()?;
+                let keys: Vec<EvaluatedKey<'_>> = keys.collect::<Result<_, _>>()?;
                 put(&mut old, &keys, value.clone().into_owned())?;
                 place.write(context, &old)
             }
@@ -140,7 +140,7 @@ impl Path {
     pub(crate) fn set_entry(
         &self,
         context: &mut Context<'_>,
-        entry: &Entry,
+        entry: &EncodedAttribute,
     ) -> Result<(), EvalError> {
         let number = match self.place.form {
             FieldType::Point(_) => context.kind.ok_or_else(no_point)?.attributes(),
@@ -191,11 +191,11 @@ impl FieldRef {
                 other => return Err(expected("time.Time", other)),
             },
             FieldType::TraceId => match value {
-                Value::Id(Id::Trace(id)) => set_id(record, number, id),
+                Value::Id(IdKind::Trace(id)) => set_id(record, number, id),
                 other => return Err(expected("pcommon.TraceID", other)),
             },
             FieldType::SpanId => match value {
-                Value::Id(Id::Span(id)) => set_id(record, number, id),
+                Value::Id(IdKind::Span(id)) => set_id(record, number, id),
                 other => return Err(expected("pcommon.SpanID", other)),
             },
             FieldType::TraceIdText => set_id(record, number, &parse_id(value, 16, "trace")?),
@@ -314,7 +314,7 @@ fn text<'v>(value: &'v Value<'_>) -> Result<&'v str, EvalError> {
 }
 
 /// An all-zero ID clears the field.
-fn set_id(record: &mut Record<'_>, number: u32, id: &[u8]) {
+fn set_id(record: &mut EncodedRecord<'_>, number: u32, id: &[u8]) {
     let is_empty = id.iter().all(|byte| *byte == 0);
     record.set_bytes(number, if is_empty { &[] } else { id });
 }
@@ -327,7 +327,7 @@ fn parse_id(value: &Value<'_>, length: usize, kind: &str) -> Result<Vec<u8>, Eva
 }
 
 fn set_attributes(
-    record: &mut Record<'_>,
+    record: &mut EncodedRecord<'_>,
     number: u32,
     value: &Value<'_>,
 ) -> Result<(), EvalError> {
@@ -349,7 +349,7 @@ fn set_attributes(
 }
 
 fn set_messages(
-    record: &mut Record<'_>,
+    record: &mut EncodedRecord<'_>,
     number: u32,
     name: &'static str,
     value: &Value<'_>,
@@ -363,8 +363,12 @@ fn set_messages(
 }
 
 /// Edits a nested message.
-fn change(record: &mut Record<'_>, number: u32, change: impl FnOnce(&mut Record<'_>)) {
-    let mut inner = Record::new(Cow::Owned(record.bytes(number).to_vec()));
+fn change(
+    record: &mut EncodedRecord<'_>,
+    number: u32,
+    change: impl FnOnce(&mut EncodedRecord<'_>),
+) {
+    let mut inner = EncodedRecord::new(Cow::Owned(record.bytes(number).to_vec()));
     change(&mut inner);
     if inner.is_changed() {
         let bytes = inner.encoded().into_owned();
@@ -373,13 +377,13 @@ fn change(record: &mut Record<'_>, number: u32, change: impl FnOnce(&mut Record<
 }
 
 /// Sets one member of a `oneof`, even to 0, and clears the other.
-fn set_either(record: &mut Record<'_>, (set, cleared): (u32, u32), bits: u64) {
+fn set_either(record: &mut EncodedRecord<'_>, (set, cleared): (u32, u32), bits: u64) {
     record.set(cleared, |_| {});
     record.set(set, |out| write::fixed64(out, set, bits));
 }
 
 fn write_point(
-    record: &mut Record<'_>,
+    record: &mut EncodedRecord<'_>,
     kind: MetricKind,
     field: PointField,
     value: &Value<'_>,
@@ -451,7 +455,7 @@ fn list<T>(
     }
 }
 
-fn set_packed(record: &mut Record<'_>, number: u32, values: impl Iterator<Item = u64>) {
+fn set_packed(record: &mut EncodedRecord<'_>, number: u32, values: impl Iterator<Item = u64>) {
     let packed: Vec<u8> = values.flat_map(u64::to_le_bytes).collect();
     record.set_bytes(number, &packed);
 }

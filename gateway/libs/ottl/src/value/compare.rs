@@ -3,11 +3,11 @@
 use std::cmp::Ordering;
 
 use super::{Map, Value};
-use crate::tree::Comparison;
+use crate::tree::ComparisonOperator;
 
 /// Compares two values. Values of different types are unequal and unordered, except for integers
 /// and doubles.
-pub(crate) fn compare(left: &Value<'_>, how: Comparison, right: &Value<'_>) -> bool {
+pub(crate) fn compare(left: &Value<'_>, how: ComparisonOperator, right: &Value<'_>) -> bool {
     let order = match (left, right) {
         (Value::Nil, Value::Nil) => Some(Ordering::Equal),
         (Value::Bool(left), Value::Bool(right)) => Some(left.cmp(right)),
@@ -22,19 +22,19 @@ pub(crate) fn compare(left: &Value<'_>, how: Comparison, right: &Value<'_>) -> b
         // The remaining types support only equality.
         _ => {
             return match how {
-                Comparison::Equal => is_same(left, right),
-                Comparison::NotEqual => !is_same(left, right),
+                ComparisonOperator::Equal => is_same(left, right),
+                ComparisonOperator::NotEqual => !is_same(left, right),
                 _ => false,
             };
         }
     };
     match how {
-        Comparison::Equal => order == Some(Ordering::Equal),
-        Comparison::NotEqual => order != Some(Ordering::Equal),
-        Comparison::Less => order == Some(Ordering::Less),
-        Comparison::LessOrEqual => order.is_some_and(Ordering::is_le),
-        Comparison::GreaterOrEqual => order.is_some_and(Ordering::is_ge),
-        Comparison::Greater => order == Some(Ordering::Greater),
+        ComparisonOperator::Equal => order == Some(Ordering::Equal),
+        ComparisonOperator::NotEqual => order != Some(Ordering::Equal),
+        ComparisonOperator::Less => order == Some(Ordering::Less),
+        ComparisonOperator::LessOrEqual => order.is_some_and(Ordering::is_le),
+        ComparisonOperator::GreaterOrEqual => order.is_some_and(Ordering::is_ge),
+        ComparisonOperator::Greater => order == Some(Ordering::Greater),
     }
 }
 
@@ -74,13 +74,13 @@ fn is_same(left: &Value<'_>, right: &Value<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual};
+    use ComparisonOperator::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual};
 
     #[test]
     fn comparisons_follow_go() {
         let one = || Value::Int(1);
         let list = |values: &[i64]| Value::from(values.to_vec());
-        let table: [(Value<'_>, Value<'_>, &[Comparison]); 14] = [
+        let table: [(Value<'_>, Value<'_>, &[ComparisonOperator]); 14] = [
             (
                 Value::Nil,
                 Value::Nil,

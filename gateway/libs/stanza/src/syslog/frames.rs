@@ -39,7 +39,7 @@ pub struct Frames {
     start: usize,
     /// Offset up to which the buffer was searched for a line ending.
     looked: usize,
-    passing: Skipping,
+    passing: DiscardState,
     /// Whether a complete line is buffered, and the following bytes will decide whether the message
     /// continues.
     may_go_on: bool,
@@ -52,7 +52,7 @@ pub struct Frames {
 
 /// The rest of a truncated message, which is being discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Skipping {
+enum DiscardState {
     Nothing,
     Bytes(usize),
     /// Everything up to the end of the line.
@@ -60,7 +60,7 @@ enum Skipping {
 }
 
 /// The result of looking for a length prefix.
-enum Length {
+enum LengthPrefix {
     /// The length, and its number of digits.
     Is(usize, usize),
     None,
@@ -77,7 +77,7 @@ impl Frames {
             buffer: Vec::new(),
             start: 0,
             looked: 0,
-            passing: Skipping::Nothing,
+            passing: DiscardState::Nothing,
             may_go_on: false,
             cut: None,
             is_counting: false,
@@ -118,26 +118,26 @@ impl Frames {
     pub fn next(&mut self, has_more: bool) -> Option<&[u8]> {
         self.may_go_on = false;
         self.skip_rest();
-        if self.passing != Skipping::Nothing {
+        if self.passing != DiscardState::Nothing {
             return None;
         }
         // Some clients also append a newline to octet-counted messages.
         let between = self.buffer[self.start..].iter();
         self.start += between.take_while(|byte| is_end(**byte)).count();
         match self.length(self.start) {
-            Length::Open => None,
-            Length::None => {
+            LengthPrefix::Open => None,
+            LengthPrefix::None => {
                 self.is_counting &= self.start == self.buffer.len();
                 self.line(has_more)
             }
-            Length::Is(length, digits) => {
+            LengthPrefix::Is(length, digits) => {
                 let start = self.start + digits + 1;
                 let taken = length.min(self.framing.message_bytes_max);
                 self.buffer.get(start..start + taken)?;
                 self.start = start + taken;
                 self.is_counting = true;
                 if length > taken {
-                    self.passing = Skipping::Bytes(length - taken);
+                    self.passing = DiscardState::Bytes(length - taken);
                     self.cut = Some(taken);
                 }
                 Some(&self.buffer[start..start + taken])
@@ -148,33 +148,33 @@ impl Frames {
     /// Returns the remaining bytes as a message at the end of the stream, even if it is incomplete.
     pub fn rest(&mut self) -> Option<&[u8]> {
         let start = match self.length(self.start) {
-            Length::Is(_, digits) => self.start + digits + 1,
+            LengthPrefix::Is(_, digits) => self.start + digits + 1,
             _ => self.start,
         };
         self.start = self.buffer.len();
         let rest = &self.buffer[start.min(self.start)..];
-        (self.passing == Skipping::Nothing && !rest.is_empty()).then_some(rest)
+        (self.passing == DiscardState::Nothing && !rest.is_empty()).then_some(rest)
     }
 
-    fn length(&self, at: usize) -> Length {
+    fn length(&self, at: usize) -> LengthPrefix {
         let bytes = &self.buffer[at.min(self.buffer.len())..];
         let digits = bytes
             .iter()
             .take_while(|byte| byte.is_ascii_digit())
             .count();
         if digits == 0 || digits > DIGITS_MAX {
-            return Length::None;
+            return LengthPrefix::None;
         }
         match bytes.get(digits..).unwrap_or_default() {
-            [] | [b' '] => Length::Open,
+            [] | [b' '] => LengthPrefix::Open,
             // An ordinary line may also start with a number, so a priority must follow, except in
             // raw mode.
             [b' ', next, ..] if *next == b'<' || self.framing.is_raw || self.is_counting => {
                 let digits_of = bytes[..digits].iter();
                 let length = digits_of.fold(0, |sum, digit| sum * 10 + usize::from(digit - b'0'));
-                Length::Is(length, digits)
+                LengthPrefix::Is(length, digits)
             }
-            _ => Length::None,
+            _ => LengthPrefix::None,
         }
     }
 
@@ -189,7 +189,7 @@ impl Frames {
         let end = loop {
             let Some(found) = memchr2(self.framing.end, other, &self.buffer[from..]) else {
                 if self.buffer.len() - start > LINE_BYTES_MAX {
-                    self.passing = Skipping::Line;
+                    self.passing = DiscardState::Line;
                     self.cut = Some(LINE_BYTES_MAX);
                     self.start = start + LINE_BYTES_MAX;
                     return Some(&self.buffer[start..start + LINE_BYTES_MAX]);
@@ -230,28 +230,28 @@ impl Frames {
         let line = &self.buffer[at..];
         let beginning = String::from_utf8_lossy(&line[..line.len().min(BEGINNING)]);
         priority(line)
-            || matches!(self.length(at), Length::Is(..))
+            || matches!(self.length(at), LengthPrefix::Is(..))
             || time::read(&beginning).is_some()
     }
 
     fn skip_rest(&mut self) {
         let waiting = self.buffer.len() - self.start;
         match self.passing {
-            Skipping::Nothing => {}
-            Skipping::Bytes(left) => {
+            DiscardState::Nothing => {}
+            DiscardState::Bytes(left) => {
                 let passed = left.min(waiting);
                 self.start += passed;
                 self.passing = match left - passed {
-                    0 => Skipping::Nothing,
-                    left => Skipping::Bytes(left),
+                    0 => DiscardState::Nothing,
+                    left => DiscardState::Bytes(left),
                 };
             }
-            Skipping::Line => {
+            DiscardState::Line => {
                 let mut rest = self.buffer[self.start..].iter();
                 match rest.position(|byte| *byte == self.framing.end) {
                     Some(end) => {
                         self.start += end + 1;
-                        self.passing = Skipping::Nothing;
+                        self.passing = DiscardState::Nothing;
                     }
                     None => self.start = self.buffer.len(),
                 }

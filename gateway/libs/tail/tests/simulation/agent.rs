@@ -8,12 +8,12 @@ use std::{
 
 use encoding_rs::UTF_8;
 use rand::{Rng, rngs::StdRng};
-use tail::{FileRegistry, Line, Notice, Options, ReadPosition, Start, Tailer};
+use tail::{FileRegistry, Line, Options, ReadPosition, Start, TailNotice, Tailer};
 
-use super::disk::Memory;
+use super::disk::MemoryFileSystem;
 
-pub(crate) struct Agent {
-    disk: Arc<Memory>,
+pub(crate) struct SimulatedAgent {
+    disk: Arc<MemoryFileSystem>,
     known: Arc<FileRegistry>,
     logs: BTreeMap<PathBuf, TailedLog>,
     /// The persisted state: positions by path, and the positions of finished files.
@@ -21,16 +21,16 @@ pub(crate) struct Agent {
     left: BTreeMap<u64, ReadPosition>,
     /// All delivered lines and their paths.
     pub(crate) taken: Vec<(PathBuf, String)>,
-    pub(crate) notices: Vec<Notice>,
+    pub(crate) notices: Vec<TailNotice>,
 }
 
 struct TailedLog {
-    log: Tailer<Memory>,
+    log: Tailer<MemoryFileSystem>,
     pending: Vec<Line>,
 }
 
-impl Agent {
-    pub(crate) fn new(disk: Arc<Memory>) -> Self {
+impl SimulatedAgent {
+    pub(crate) fn new(disk: Arc<MemoryFileSystem>) -> Self {
         Self {
             disk,
             known: Arc::default(),
@@ -61,7 +61,7 @@ impl Agent {
         for path in gone {
             self.logs.get_mut(&path).unwrap().log.finish();
             while self.read(&path) {}
-            self.take(&path, usize::MAX);
+            self.read_lines(&path, usize::MAX);
             let mut following = self.logs.remove(&path).unwrap();
             let rest = following.log.leave(true);
             let place = rest.last().map(|line| line.end);
@@ -106,7 +106,7 @@ impl Agent {
                 }
             }
             let count = random.random_range(0..40);
-            self.take(&path, count);
+            self.read_lines(&path, count);
         }
     }
 
@@ -119,7 +119,7 @@ impl Agent {
         found
     }
 
-    fn take(&mut self, path: &Path, count: usize) {
+    fn read_lines(&mut self, path: &Path, count: usize) {
         let following = self.logs.get_mut(path).unwrap();
         let count = count.min(following.pending.len());
         for line in following.pending.drain(..count) {

@@ -8,16 +8,16 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use tail::{Disk, Stat};
+use tail::{FileStat, FileSystem};
 
 /// The resolution of file times, which kernels take from their tick.
 const TICK: u64 = 4_000_000;
 
 #[derive(Default)]
-pub(crate) struct Memory(Mutex<State>);
+pub(crate) struct MemoryFileSystem(Mutex<MemoryState>);
 
 #[derive(Default)]
-struct State {
+struct MemoryState {
     now: u64,
     /// When a directory entry last changed.
     renamed: u64,
@@ -25,7 +25,7 @@ struct State {
     /// The number of inodes allocated, and the freed ones.
     inodes: u64,
     free: BTreeSet<u64>,
-    all: Vec<(u64, std::sync::Weak<Mutex<Node>>)>,
+    all: Vec<(u64, std::sync::Weak<Mutex<Inode>>)>,
     /// The device number.
     device: u64,
     /// Number of remounts, as when a network share reconnects.
@@ -35,15 +35,15 @@ struct State {
 }
 
 /// A file opened for reading.
-pub(crate) struct Handle {
+pub(crate) struct MemoryHandle {
     file: File,
     path: PathBuf,
     mount: u64,
 }
 
-pub(crate) type File = Arc<Mutex<Node>>;
+pub(crate) type File = Arc<Mutex<Inode>>;
 
-pub(crate) struct Node {
+pub(crate) struct Inode {
     inode: u64,
     links: u64,
     text: Vec<u8>,
@@ -51,8 +51,8 @@ pub(crate) struct Node {
     modified: u64,
 }
 
-impl Memory {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl MemoryFileSystem {
+    fn lock(&self) -> MutexGuard<'_, MemoryState> {
         self.0.lock().unwrap()
     }
 
@@ -85,7 +85,7 @@ impl Memory {
     }
 
     /// Returns the file of a handle that is not stale.
-    fn file<'h>(&self, handle: &'h Handle) -> io::Result<&'h File> {
+    fn file<'h>(&self, handle: &'h MemoryHandle) -> io::Result<&'h File> {
         let state = self.lock();
         let found = state.names.get(&handle.path);
         let is_there = found.is_some_and(|file| Arc::ptr_eq(file, &handle.file));
@@ -109,7 +109,7 @@ impl Memory {
             state.inodes
         });
         let time = state.now / TICK * TICK;
-        let file = Arc::new(Mutex::new(Node {
+        let file = Arc::new(Mutex::new(Inode {
             inode,
             links: 1,
             text: Vec::new(),
@@ -199,10 +199,10 @@ impl Memory {
         )
     }
 
-    fn about(&self, file: &File) -> Stat {
+    fn about(&self, file: &File) -> FileStat {
         let device = self.lock().device;
         let node = file.lock().unwrap();
-        Stat {
+        FileStat {
             id: node.inode + 1_000_000 * device,
             size: node.text.len() as u64,
             modified: node.modified,
@@ -218,28 +218,28 @@ fn unlink(file: Option<File>) {
     }
 }
 
-impl Disk for Memory {
-    type File = Handle;
+impl FileSystem for MemoryFileSystem {
+    type File = MemoryHandle;
 
-    fn stat(&self, path: &Path) -> io::Result<Stat> {
+    fn stat(&self, path: &Path) -> io::Result<FileStat> {
         let handle = self.open(path)?;
         Ok(self.about(&handle.file))
     }
 
-    fn open(&self, path: &Path) -> io::Result<Handle> {
+    fn open(&self, path: &Path) -> io::Result<MemoryHandle> {
         let state = self.lock();
         let file = state.names.get(path).cloned();
         let file = file.ok_or(ErrorKind::NotFound)?;
         let mount = state.mounts;
         let path = path.to_owned();
-        Ok(Handle { file, path, mount })
+        Ok(MemoryHandle { file, path, mount })
     }
 
-    fn stat_open(&self, handle: &Handle) -> io::Result<Stat> {
+    fn stat_open(&self, handle: &MemoryHandle) -> io::Result<FileStat> {
         Ok(self.about(self.file(handle)?))
     }
 
-    fn read(&self, handle: &Handle, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+    fn read(&self, handle: &MemoryHandle, offset: u64, into: &mut [u8]) -> io::Result<usize> {
         let node = self.file(handle)?.lock().unwrap();
         let rest = node.text.get(offset as usize..).unwrap_or_default();
         let count = rest.len().min(into.len());

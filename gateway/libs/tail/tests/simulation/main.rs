@@ -9,10 +9,10 @@ mod disk;
 
 use std::{io::Write, sync::Arc};
 
-use agent::Agent;
-use disk::{File, Memory};
+use agent::SimulatedAgent;
+use disk::{File, MemoryFileSystem};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use tail::Notice;
+use tail::TailNotice;
 
 const LOG: &str = "/var/log/app.log";
 const MILLISECOND: u64 = 1_000_000;
@@ -21,8 +21,8 @@ const MILLISECOND: u64 = 1_000_000;
 const SEEDS: u64 = 50;
 
 /// Writes and rotates a log.
-struct Program {
-    disk: Arc<Memory>,
+struct LogWriter {
+    disk: Arc<MemoryFileSystem>,
     file: File,
     lines: usize,
     /// The rest of a partly written line.
@@ -32,12 +32,12 @@ struct Program {
     older: &'static str,
 }
 
-impl Program {
-    fn new(disk: Arc<Memory>, header: &'static str) -> Self {
+impl LogWriter {
+    fn new(disk: Arc<MemoryFileSystem>, header: &'static str) -> Self {
         Self::with_older(disk, header, LOG)
     }
 
-    fn with_older(disk: Arc<Memory>, header: &'static str, older: &'static str) -> Self {
+    fn with_older(disk: Arc<MemoryFileSystem>, header: &'static str, older: &'static str) -> Self {
         let file = disk.create(LOG);
         disk.append(&file, header.as_bytes());
         Self {
@@ -134,7 +134,7 @@ fn line(number: usize) -> String {
 }
 
 /// Returns the numbers of the delivered lines, without headers.
-fn numbers(agent: &Agent) -> Vec<usize> {
+fn numbers(agent: &SimulatedAgent) -> Vec<usize> {
     let lines = agent.taken.iter();
     let numbers = lines.filter_map(|(_, text)| {
         let number = text.split(' ').next()?.parse().ok();
@@ -152,7 +152,7 @@ fn numbers(agent: &Agent) -> Vec<usize> {
 
 /// How quickly events happen.
 #[derive(Clone, Copy, PartialEq)]
-enum Pace {
+enum EventPace {
     /// Everything happens within a second.
     Hectic,
     /// Events are mostly ten seconds apart, with polls in between.
@@ -162,18 +162,18 @@ enum Pace {
 }
 
 /// Runs one simulation. An error includes the event history.
-fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
+fn run(seed: u64, every_name: bool, pace: EventPace) -> Result<(), String> {
     let mut random = StdRng::seed_from_u64(seed);
-    let disk = Arc::new(Memory::default());
+    let disk = Arc::new(MemoryFileSystem::default());
     disk.wait(1_000_000_000_000);
     let header = ["", "#Fields: date time\n"][random.random_range(0..2)];
     let older = [LOG, "/var/log/old/app.log"][random.random_range(0..2)];
-    let mut program = Program::with_older(disk.clone(), header, older);
-    let mut agent = Agent::new(disk.clone());
-    if pace == Pace::Unheld {
+    let mut program = LogWriter::with_older(disk.clone(), header, older);
+    let mut agent = SimulatedAgent::new(disk.clone());
+    if pace == EventPace::Unheld {
         disk.hold_none();
     }
-    let targets = |disk: &Memory| {
+    let targets = |disk: &MemoryFileSystem| {
         if every_name {
             disk.paths()
                 .into_iter()
@@ -187,7 +187,7 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
     let mut history = Vec::new();
     for _ in 0..60 {
         disk.wait(5 * MILLISECOND);
-        if pace != Pace::Hectic && random.random_bool(0.7) {
+        if pace != EventPace::Hectic && random.random_bool(0.7) {
             for _ in 0..40 {
                 disk.wait(250 * MILLISECOND);
                 agent.follow(&targets(&disk));
@@ -236,7 +236,7 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
     let all: Vec<usize> = (0..program.lines).collect();
     // A file may be renamed before it is opened.
     let notices = agent.notices.iter();
-    let mut notices = notices.filter(|notice| !matches!(notice, Notice::Unreadable { .. }));
+    let mut notices = notices.filter(|notice| !matches!(notice, TailNotice::Unreadable { .. }));
     if found == all && notices.next().is_none() {
         return Ok(());
     }
@@ -253,7 +253,7 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
 }
 
 /// Runs `SEEDS` seeds, or only `SEED` if that is set.
-fn run_all(every_name: bool, pace: Pace) {
+fn run_all(every_name: bool, pace: EventPace) {
     let named = |name| std::env::var(name).ok()?.parse::<u64>().ok();
     let seeds = match named("SEED") {
         Some(seed) => seed..seed + 1,
@@ -278,31 +278,31 @@ fn run_all(every_name: bool, pace: Pace) {
 
 #[test]
 fn delivers_each_line_once_in_order() {
-    run_all(false, Pace::Usual);
+    run_all(false, EventPace::Usual);
 }
 
 #[test]
 fn delivers_each_line_once_with_rapid_rotation() {
-    run_all(false, Pace::Hectic);
+    run_all(false, EventPace::Hectic);
 }
 
 #[test]
 fn delivers_each_line_once_without_open_handles() {
-    run_all(false, Pace::Unheld);
+    run_all(false, EventPace::Unheld);
 }
 
 #[test]
 fn delivers_each_line_once_when_pattern_matches_rotated_files() {
-    run_all(true, Pace::Usual);
+    run_all(true, EventPace::Usual);
 }
 
 #[test]
 fn resumes_after_remount() {
-    let disk = Arc::new(Memory::default());
+    let disk = Arc::new(MemoryFileSystem::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
-    let mut program = Program::new(disk.clone(), "");
-    let mut agent = Agent::new(disk.clone());
+    let mut program = LogWriter::new(disk.clone(), "");
+    let mut agent = SimulatedAgent::new(disk.clone());
     agent.follow(&[LOG.to_owned()]);
     for _ in 0..3 {
         program.write(100, &mut random);
@@ -319,12 +319,12 @@ fn resumes_after_remount() {
 
 #[test]
 fn reads_preallocated_file_as_it_fills() {
-    let disk = Arc::new(Memory::default());
+    let disk = Arc::new(MemoryFileSystem::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
     let file = disk.create(LOG);
     disk.allocate(&file, 1 << 20);
-    let mut agent = Agent::new(disk.clone());
+    let mut agent = SimulatedAgent::new(disk.clone());
     agent.follow(&[LOG.to_owned()]);
     let mut end = 0;
     for number in 0..2000 {
@@ -361,13 +361,13 @@ fn rewritten_end_does_not_duplicate_lines() {
         (false, true, "</log>\n"),
         (true, true, "</log>\n"),
     ] {
-        let disk = Arc::new(Memory::default());
+        let disk = Arc::new(MemoryFileSystem::default());
         disk.wait(1_000_000_000_000);
         let mut random = StdRng::seed_from_u64(1);
         let mut text: String = (0..40).map(|number| line(number) + "\n").collect();
         let mut file = disk.create(LOG);
         disk.append(&file, (text.clone() + closing).as_bytes());
-        let mut agent = Agent::new(disk.clone());
+        let mut agent = SimulatedAgent::new(disk.clone());
         agent.follow(&[LOG.to_owned()]);
         for number in 40..80 {
             for _ in 0..10 {
@@ -406,11 +406,11 @@ fn rewritten_end_does_not_duplicate_lines() {
 
 #[test]
 fn reads_late_writes_to_rotated_file() {
-    let disk = Arc::new(Memory::default());
+    let disk = Arc::new(MemoryFileSystem::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
-    let mut program = Program::new(disk.clone(), "");
-    let mut agent = Agent::new(disk.clone());
+    let mut program = LogWriter::new(disk.clone(), "");
+    let mut agent = SimulatedAgent::new(disk.clone());
     agent.follow(&[LOG.to_owned()]);
     let mut expected = 0;
     for round in 0..6 {
@@ -450,11 +450,11 @@ fn reads_late_writes_to_rotated_file() {
 
 #[test]
 fn closes_deleted_rotated_file() {
-    let disk = Arc::new(Memory::default());
+    let disk = Arc::new(MemoryFileSystem::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
-    let mut program = Program::new(disk.clone(), "");
-    let mut agent = Agent::new(disk.clone());
+    let mut program = LogWriter::new(disk.clone(), "");
+    let mut agent = SimulatedAgent::new(disk.clone());
     agent.follow(&[LOG.to_owned()]);
     program.write(10, &mut random);
     program.end_line();
@@ -462,7 +462,7 @@ fn closes_deleted_rotated_file() {
     disk.rename(LOG, "/var/log/app.log.1");
     // The new file stays empty.
     program.file = disk.create(LOG);
-    let mut wait = |agent: &mut Agent| {
+    let mut wait = |agent: &mut SimulatedAgent| {
         for _ in 0..40 {
             disk.wait(250 * MILLISECOND);
             agent.work(&mut random);
@@ -477,11 +477,11 @@ fn closes_deleted_rotated_file() {
 
 #[test]
 fn clock_set_back_does_not_stall() {
-    let disk = Arc::new(Memory::default());
+    let disk = Arc::new(MemoryFileSystem::default());
     disk.wait(100_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
-    let mut program = Program::new(disk.clone(), "");
-    let mut agent = Agent::new(disk.clone());
+    let mut program = LogWriter::new(disk.clone(), "");
+    let mut agent = SimulatedAgent::new(disk.clone());
     agent.follow(&[LOG.to_owned()]);
     for _ in 0..3 {
         program.write(10, &mut random);
@@ -503,13 +503,13 @@ fn clock_set_back_does_not_stall() {
 
 #[test]
 fn new_log_starts_at_its_first_file() {
-    let disk = Arc::new(Memory::default());
+    let disk = Arc::new(MemoryFileSystem::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
-    let mut agent = Agent::new(disk.clone());
+    let mut agent = SimulatedAgent::new(disk.clone());
     agent.follow(&[LOG.to_owned()]);
     disk.wait(10 * MILLISECOND);
-    let mut program = Program::new(disk.clone(), "");
+    let mut program = LogWriter::new(disk.clone(), "");
     for _ in 0..3 {
         program.write(5, &mut random);
         program.rename(&mut random);
@@ -525,11 +525,11 @@ fn new_log_starts_at_its_first_file() {
 
 #[test]
 fn reports_lost_data() {
-    let disk = Arc::new(Memory::default());
+    let disk = Arc::new(MemoryFileSystem::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
-    let mut program = Program::new(disk.clone(), "");
-    let mut agent = Agent::new(disk.clone());
+    let mut program = LogWriter::new(disk.clone(), "");
+    let mut agent = SimulatedAgent::new(disk.clone());
     agent.follow(&[LOG.to_owned()]);
     program.write(100, &mut random);
     program.end_line();
@@ -551,7 +551,7 @@ fn reports_lost_data() {
     let expected: Vec<usize> = (0..100).chain(105..110).collect();
     assert_eq!(numbers(&agent), expected);
     assert!(
-        matches!(agent.notices[..], [Notice::Gone { .. }]),
+        matches!(agent.notices[..], [TailNotice::Gone { .. }]),
         "{:?}",
         agent.notices
     );

@@ -6,13 +6,13 @@ use prost::Message;
 
 /// The fields of a pprof profile that the tests use.
 #[derive(Clone, PartialEq, Message)]
-pub struct Profile {
+pub struct PprofProfile {
     #[prost(message, repeated, tag = "1")]
-    types: Vec<Kind>,
+    types: Vec<ValueType>,
     #[prost(message, repeated, tag = "2")]
-    samples: Vec<Sample>,
+    samples: Vec<PprofSample>,
     #[prost(message, repeated, tag = "4")]
-    locations: Vec<Location>,
+    locations: Vec<PprofLocation>,
     #[prost(string, repeated, tag = "6")]
     texts: Vec<String>,
     /// Identifies the profile in tests.
@@ -21,7 +21,7 @@ pub struct Profile {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Kind {
+struct ValueType {
     #[prost(int64, tag = "1")]
     name: i64,
     #[prost(int64, tag = "2")]
@@ -29,7 +29,7 @@ struct Kind {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Sample {
+struct PprofSample {
     #[prost(uint64, repeated, tag = "1")]
     locations: Vec<u64>,
     #[prost(int64, repeated, tag = "2")]
@@ -37,24 +37,27 @@ struct Sample {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Location {
+struct PprofLocation {
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(uint64, tag = "3")]
     address: u64,
 }
 
-impl Profile {
+impl PprofProfile {
     /// A profile with allocated objects and bytes at one location.
     pub fn allocations(time: i64, objects: i64, bytes: i64) -> Self {
         let texts = ["", "alloc_objects", "count", "alloc_space", "bytes"];
         Self {
-            types: vec![Kind { name: 1, unit: 2 }, Kind { name: 3, unit: 4 }],
-            samples: vec![Sample {
+            types: vec![
+                ValueType { name: 1, unit: 2 },
+                ValueType { name: 3, unit: 4 },
+            ],
+            samples: vec![PprofSample {
                 locations: vec![1],
                 values: vec![objects, bytes],
             }],
-            locations: vec![Location { id: 1, address: 7 }],
+            locations: vec![PprofLocation { id: 1, address: 7 }],
             texts: texts.map(str::to_owned).to_vec(),
             time,
         }

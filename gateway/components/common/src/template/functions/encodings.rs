@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256, Sha512};
 use super::{Args, CallResult, FunctionEntry, check_size, count, text};
 use crate::{
     go_json,
-    template::value::{Datum, Map, hex},
+    template::value::{Datum, TemplateMap, hex},
 };
 
 /// Quotes a string like Go's `%q`.
@@ -225,7 +225,7 @@ const IN_PATHS: AsciiSet = NON_ALPHANUMERIC
     .remove(b'@');
 
 fn url_join(args: Args<'_>) -> CallResult {
-    fn part(map: &Map, name: &str) -> Result<String, String> {
+    fn part(map: &TemplateMap, name: &str) -> Result<String, String> {
         let found = map.get(name).unwrap_or(Datum::Text(String::new()));
         let text = found
             .text()

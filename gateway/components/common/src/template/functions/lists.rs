@@ -1,7 +1,7 @@
 //! List, map and default-value functions.
 
 use super::{ANY, Args, CallResult, FunctionEntry, RESULT_BYTES_MAX, check_size, count, text};
-use crate::template::value::{Datum, Map};
+use crate::template::value::{Datum, TemplateMap};
 
 fn is_empty(value: &Datum) -> bool {
     // Emptiness and falsiness only differ for dates and versions, which are never empty.
@@ -141,7 +141,7 @@ fn chosen(args: Args<'_>, named: bool) -> CallResult {
 /// Recursively merges maps into the first. Existing non-empty values are kept unless `overwrites`
 /// is set.
 fn merge(args: Args<'_>, overwrites: bool) -> CallResult {
-    fn into(map: &Map, other: &Map, overwrites: bool) -> Result<(), String> {
+    fn into(map: &TemplateMap, other: &TemplateMap, overwrites: bool) -> Result<(), String> {
         for (name, value) in other.all() {
             let present = map.get(&name);
             if let (Some(Datum::Map(present)), Datum::Map(other)) = (&present, &value) {

@@ -5,7 +5,7 @@ use rand::Rng;
 use super::{ANY, Args, CallResult, FunctionEntry, text};
 use crate::{
     template::{
-        semver::{Version, satisfies},
+        semver::{SemanticVersion, satisfies},
         value::Datum,
     },
     uuid::uuid,
@@ -161,9 +161,9 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("floor", 1, 1, |args| Ok(Datum::Float(args[0].to_float().floor()))),
     ("round", 2, 3, round),
     ("randInt", 2, 2, random),
-    ("semver", 1, 1, |args| Ok(Datum::Version(Version::new(args[0].text()?)?.into()))),
+    ("semver", 1, 1, |args| Ok(Datum::Version(SemanticVersion::new(args[0].text()?)?.into()))),
     ("semverCompare", 2, 2, |args| {
-        let version = Version::new(args[1].text()?)?;
+        let version = SemanticVersion::new(args[1].text()?)?;
         satisfies(args[0].text()?, &version).map(Datum::Bool)
     }),
     ("uuidv4", 0, 0, |_| text(uuid())),

@@ -44,7 +44,7 @@ pub(super) fn initials(from: &str) -> String {
 
 /// The character class of a word.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Kind {
+enum CharacterClass {
     /// Whitespace, underscores and hyphens.
     Connector,
     Punctuation,
@@ -56,22 +56,22 @@ enum Kind {
     Other,
 }
 
-fn kind(letter: char) -> Kind {
+fn kind(letter: char) -> CharacterClass {
     match letter {
-        '-' | '_' => Kind::Connector,
-        letter if letter.is_whitespace() => Kind::Connector,
-        letter if letter.is_numeric() => Kind::Number,
-        letter if letter.is_uppercase() => Kind::Capital,
-        letter if letter.is_lowercase() => Kind::Letters,
+        '-' | '_' => CharacterClass::Connector,
+        letter if letter.is_whitespace() => CharacterClass::Connector,
+        letter if letter.is_numeric() => CharacterClass::Number,
+        letter if letter.is_uppercase() => CharacterClass::Capital,
+        letter if letter.is_lowercase() => CharacterClass::Letters,
         letter if letter.is_ascii_punctuation() && !"$+<=>^`|~".contains(letter) => {
-            Kind::Punctuation
+            CharacterClass::Punctuation
         }
-        _ => Kind::Other,
+        _ => CharacterClass::Other,
     }
 }
 
 /// Splits into words: `HTTPServer2` becomes `HTTP`, `Server` and `2`.
-fn words(from: &str) -> Vec<(Kind, &str)> {
+fn words(from: &str) -> Vec<(CharacterClass, &str)> {
     let mut words = Vec::new();
     let mut rest = from;
     while let Some(first) = rest.chars().next() {
@@ -79,21 +79,23 @@ fn words(from: &str) -> Vec<(Kind, &str)> {
         let mut kinds = rest.char_indices().map(|(at, letter)| (at, kind(letter)));
         let capitals = rest
             .chars()
-            .take_while(|letter| kind(*letter) == Kind::Capital);
+            .take_while(|letter| kind(*letter) == CharacterClass::Capital);
         let capitals: Vec<usize> = capitals.map(char::len_utf8).collect();
         let end = match capitals.as_slice() {
             // The last of several uppercase letters starts the following word.
             [before @ .., last] if !before.is_empty() => {
                 let end: usize = capitals.iter().sum();
                 let next = rest[end..].chars().next().map(kind);
-                if next == Some(Kind::Letters) {
+                if next == Some(CharacterClass::Letters) {
                     end - last
                 } else {
                     end
                 }
             }
             [_] => {
-                let small = kinds.skip(1).find(|(_, kind)| *kind != Kind::Letters);
+                let small = kinds
+                    .skip(1)
+                    .find(|(_, kind)| *kind != CharacterClass::Letters);
                 small.map_or(rest.len(), |(at, _)| at)
             }
             _ => kinds
@@ -114,19 +116,27 @@ pub(super) fn connected(from: &str, connector: char) -> String {
     let mut in_number = false;
     for (at, (kind, word)) in words.iter().enumerate() {
         match kind {
-            Kind::Connector => out.extend(word.chars().map(|_| connector)),
-            Kind::Capital => out.push_str(&word.to_lowercase()),
+            CharacterClass::Connector => out.extend(word.chars().map(|_| connector)),
+            CharacterClass::Capital => out.push_str(&word.to_lowercase()),
             _ => out.push_str(word),
         }
         let Some((next, _)) = words.get(at + 1) else {
             break;
         };
-        in_number = *kind == Kind::Number || (in_number && *kind == Kind::Letters);
-        let is_apart = |kind: Kind| matches!(kind, Kind::Connector | Kind::Punctuation);
+        in_number =
+            *kind == CharacterClass::Number || (in_number && *kind == CharacterClass::Letters);
+        let is_apart = |kind: CharacterClass| {
+            matches!(
+                kind,
+                CharacterClass::Connector | CharacterClass::Punctuation
+            )
+        };
         let connects = match next {
             _ if is_apart(*kind) || is_apart(*next) => false,
-            Kind::Letters | Kind::Number if in_number => false,
-            Kind::Number => matches!(words.get(at + 2), Some((Kind::Letters, _))),
+            CharacterClass::Letters | CharacterClass::Number if in_number => false,
+            CharacterClass::Number => {
+                matches!(words.get(at + 2), Some((CharacterClass::Letters, _)))
+            }
             _ => true,
         };
         if connects {
@@ -140,12 +150,12 @@ pub(super) fn connected(from: &str, connector: char) -> String {
 pub(super) fn camel_case(from: &str) -> String {
     let start = from.len()
         - from
-            .trim_start_matches(|letter| kind(letter) == Kind::Connector)
+            .trim_start_matches(|letter| kind(letter) == CharacterClass::Connector)
             .len();
     let mut out = from[..start].to_owned();
     let mut before = None;
     for letter in from[start..].chars() {
-        let is_connector = kind(letter) == Kind::Connector;
+        let is_connector = kind(letter) == CharacterClass::Connector;
         match before {
             Some(connector) if is_connector => out.push(connector),
             None if !is_connector && out.len() > start => out.push(letter),

@@ -1,10 +1,10 @@
 //! The `endpoints` role: one target per address and port, plus the other ports of the backing pods.
 
-use common::kubernetes::labels::{Labels, name, namespace, text};
+use common::kubernetes::labels::{TargetLabelBuilder, name, namespace, text};
 use engine::discovery::{Target, join_host_port};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, Endpoints, Service};
 
-use super::{super::world::ClusterObjects, ports::Pods, service::labels};
+use super::{super::world::ClusterObjects, ports::CoveredPodPorts, service::labels};
 
 /// Returns the service with the same name as the endpoints.
 pub(super) fn service<'w>(world: &'w ClusterObjects, endpoints: &Endpoints) -> Option<&'w Service> {
@@ -15,7 +15,7 @@ pub(super) fn service<'w>(world: &'w ClusterObjects, endpoints: &Endpoints) -> O
 /// Adds the targets of an Endpoints object.
 pub(super) fn add(world: &ClusterObjects, endpoints: &Endpoints, targets: &mut Vec<Target>) {
     let namespace = namespace(&endpoints.metadata);
-    let mut common = Labels::default();
+    let mut common = TargetLabelBuilder::default();
     common.set("namespace", namespace);
     if let Some(service) = service(world, endpoints) {
         common = common.and(&labels(service));
@@ -23,7 +23,7 @@ pub(super) fn add(world: &ClusterObjects, endpoints: &Endpoints, targets: &mut V
     common.set_object("endpoints", &endpoints.metadata);
     world.attach_namespace(&mut common, namespace);
 
-    let mut pods = Pods::default();
+    let mut pods = CoveredPodPorts::default();
     for subset in endpoints.subsets.iter().flatten() {
         for port in subset.ports.iter().flatten() {
             for (addresses, ready) in [
@@ -49,8 +49,8 @@ fn of_address(
     address: &EndpointAddress,
     port: &EndpointPort,
     ready: &str,
-) -> Labels {
-    let mut labels = Labels::default();
+) -> TargetLabelBuilder {
+    let mut labels = TargetLabelBuilder::default();
     labels.set_address(join_host_port(&address.ip, port.port));
     labels.set("endpoint_port_name", text(&port.name));
     labels.set("endpoint_port_protocol", text(&port.protocol));

@@ -1,14 +1,14 @@
 //! The `endpointslice` role: one target per address and port, plus the other ports of the backing
 //! pods.
 
-use common::kubernetes::labels::{Labels, namespace, text};
+use common::kubernetes::labels::{TargetLabelBuilder, namespace, text};
 use engine::discovery::{Target, join_host_port, sanitize};
 use k8s_openapi::api::{
     core::v1::Service,
     discovery::v1::{Endpoint, EndpointPort, EndpointSlice},
 };
 
-use super::{super::world::ClusterObjects, ports::Pods, service::labels};
+use super::{super::world::ClusterObjects, ports::CoveredPodPorts, service::labels};
 
 /// The label that names the service of a slice.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
@@ -22,7 +22,7 @@ pub(super) fn service<'w>(world: &'w ClusterObjects, slice: &EndpointSlice) -> O
 /// Adds the targets of a slice.
 pub(super) fn add(world: &ClusterObjects, slice: &EndpointSlice, targets: &mut Vec<Target>) {
     let namespace = namespace(&slice.metadata);
-    let mut common = Labels::default();
+    let mut common = TargetLabelBuilder::default();
     common.set("namespace", namespace);
     common.set("endpointslice_address_type", &slice.address_type);
     common.set_object("endpointslice", &slice.metadata);
@@ -34,7 +34,7 @@ pub(super) fn add(world: &ClusterObjects, slice: &EndpointSlice, targets: &mut V
     }
     world.attach_namespace(&mut common, namespace);
 
-    let mut pods = Pods::default();
+    let mut pods = CoveredPodPorts::default();
     for endpoint in &slice.endpoints {
         for port in slice.ports.iter().flatten() {
             for address in &endpoint.addresses {
@@ -67,8 +67,8 @@ fn of_address(
     address: &str,
     endpoint: &Endpoint,
     port: &EndpointPort,
-) -> Labels {
-    let mut labels = Labels::default();
+) -> TargetLabelBuilder {
+    let mut labels = TargetLabelBuilder::default();
     match port.port {
         Some(number) => labels.set_address(join_host_port(address, number)),
         None => labels.set_address(address),

@@ -1,6 +1,6 @@
 //! The `ingress` role: one target per host and path.
 
-use common::kubernetes::labels::{Labels, namespace, text};
+use common::kubernetes::labels::{TargetLabelBuilder, namespace, text};
 use engine::discovery::Target;
 use k8s_openapi::api::networking::v1::{Ingress, IngressRule, IngressSpec};
 
@@ -11,7 +11,7 @@ pub(super) fn add(world: &ClusterObjects, ingress: &Ingress, targets: &mut Vec<T
     let Some(spec) = &ingress.spec else {
         return;
     };
-    let mut common = Labels::default();
+    let mut common = TargetLabelBuilder::default();
     let namespace = namespace(&ingress.metadata);
     common.set("namespace", namespace);
     common.set_some("ingress_class_name", spec.ingress_class_name.as_deref());

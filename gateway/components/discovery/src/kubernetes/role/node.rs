@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::kubernetes::labels::{Labels, name, text};
+use common::kubernetes::labels::{TargetLabelBuilder, name, text};
 use engine::discovery::{Target, join_host_port, sanitize};
 use k8s_openapi::api::core::v1::Node;
 
@@ -31,7 +31,7 @@ pub(super) fn target(node: &Node) -> Option<Target> {
     let kubelet = daemons.and_then(|daemons| daemons.kubelet_endpoint.as_ref());
     let port = kubelet.map_or(0, |kubelet| kubelet.port);
 
-    let mut labels = Labels::default();
+    let mut labels = TargetLabelBuilder::default();
     let provider = node.spec.as_ref().map(|spec| text(&spec.provider_id));
     labels.set("node_provider_id", provider.unwrap_or_default());
     for condition in status.conditions.iter().flatten() {

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use common::kubernetes::{
-    labels::Labels,
-    pod::{self, Container, Pod, Port},
+    labels::TargetLabelBuilder,
+    pod::{self, CachedContainer, CachedPort, Pod},
     watch::join,
 };
 use engine::discovery::{Target, join_host_port};
 
 /// The pods seen so far, with the ports that endpoints cover.
 #[derive(Default)]
-pub(super) struct Pods<'a>(BTreeMap<String, (&'a Pod, Vec<i32>)>);
+pub(super) struct CoveredPodPorts<'a>(BTreeMap<String, (&'a Pod, Vec<i32>)>);
 
-impl<'a> Pods<'a> {
+impl<'a> CoveredPodPorts<'a> {
     /// Adds a pod's labels to an endpoint target. `endpoint_protocol`, if given, overrides the
     /// container port's protocol.
     pub(super) fn meet(
@@ -21,8 +21,8 @@ impl<'a> Pods<'a> {
         pod: &'a Pod,
         port: Option<i32>,
         endpoint_protocol: Option<&str>,
-        target: &Labels,
-    ) -> Labels {
+        target: &TargetLabelBuilder,
+    ) -> TargetLabelBuilder {
         let (_, ports) = self
             .0
             .entry(join(&pod.namespace, &pod.name))
@@ -42,7 +42,7 @@ impl<'a> Pods<'a> {
     }
 
     /// Adds a target for each pod port that no endpoint covers.
-    pub(super) fn add_others(&self, common: &Labels, targets: &mut Vec<Target>) {
+    pub(super) fn add_others(&self, common: &TargetLabelBuilder, targets: &mut Vec<Target>) {
         for (pod, met) in self.0.values() {
             if pod.ip.is_empty() {
                 continue;
@@ -60,7 +60,7 @@ impl<'a> Pods<'a> {
     }
 }
 
-fn describe(labels: &mut Labels, container: &Container, port: &Port) {
+fn describe(labels: &mut TargetLabelBuilder, container: &CachedContainer, port: &CachedPort) {
     labels.set("pod_container_name", &*container.name);
     labels.set("pod_container_image", &*container.image);
     labels.set("pod_container_port_name", &*port.name);

@@ -1,14 +1,14 @@
 //! The `service` role: one target per port, at the service's DNS name.
 
-use common::kubernetes::labels::{Labels, name, namespace, text};
+use common::kubernetes::labels::{TargetLabelBuilder, name, namespace, text};
 use engine::discovery::{Target, join_host_port};
 use k8s_openapi::api::core::v1::Service;
 
 use super::super::world::ClusterObjects;
 
 /// Returns the labels shared by all targets of a service.
-pub(super) fn labels(service: &Service) -> Labels {
-    let mut labels = Labels::default();
+pub(super) fn labels(service: &Service) -> TargetLabelBuilder {
+    let mut labels = TargetLabelBuilder::default();
     labels.set("namespace", namespace(&service.metadata));
     labels.set_object("service", &service.metadata);
     labels

@@ -29,7 +29,7 @@ struct LogEntry {
     #[serde(deserialize_with = "or_default")]
     log_name: String,
     #[serde(deserialize_with = "or_default")]
-    resource: Resource,
+    resource: MonitoredResource,
     #[serde(deserialize_with = "or_default")]
     timestamp: String,
     #[serde(deserialize_with = "or_default")]
@@ -44,7 +44,7 @@ struct LogEntry {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Resource {
+struct MonitoredResource {
     #[serde(deserialize_with = "or_default")]
     r#type: String,
     #[serde(deserialize_with = "or_default")]

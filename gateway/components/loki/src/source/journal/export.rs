@@ -25,13 +25,13 @@ pub(super) struct Entry {
 pub(super) struct Export {
     buffer: Vec<u8>,
     start: usize,
-    state: State,
+    state: DecoderState,
     entry: Entry,
 }
 
 /// What the decoder expects next.
 #[derive(Debug, Default)]
-enum State {
+enum DecoderState {
     #[default]
     Line,
     /// The remainder of an oversized line.
@@ -75,11 +75,11 @@ impl Export {
             let rest = &self.buffer[self.start..];
             let line_end = rest.iter().position(|byte| *byte == b'\n');
             match std::mem::take(&mut self.state) {
-                State::Line => {
+                DecoderState::Line => {
                     let line = match line_end {
                         Some(end) => &rest[..end],
                         None if rest.len() > VALUE_BYTES_MAX => {
-                            self.state = State::RestOfLine;
+                            self.state = DecoderState::RestOfLine;
                             rest
                         }
                         None => return false,
@@ -99,35 +99,35 @@ impl Export {
                         }
                         None => {
                             let name = String::from_utf8_lossy(line).into_owned();
-                            self.state = State::Length(name);
+                            self.state = DecoderState::Length(name);
                         }
                     }
                 }
-                State::RestOfLine => match line_end {
+                DecoderState::RestOfLine => match line_end {
                     Some(end) => self.start += end + 1,
                     None => {
                         self.start = self.buffer.len();
-                        self.state = State::RestOfLine;
+                        self.state = DecoderState::RestOfLine;
                         return false;
                     }
                 },
-                State::Length(name) => {
+                DecoderState::Length(name) => {
                     let Some((length, _)) = rest.split_first_chunk::<8>() else {
-                        self.state = State::Length(name);
+                        self.state = DecoderState::Length(name);
                         return false;
                     };
                     let length = usize::try_from(u64::from_le_bytes(*length)).unwrap_or(usize::MAX);
                     self.start += 8;
                     let missing = length.saturating_add(1);
-                    self.state = State::Value(name, Vec::new(), length, missing);
+                    self.state = DecoderState::Value(name, Vec::new(), length, missing);
                 }
-                State::Value(name, mut value, length, missing) => {
+                DecoderState::Value(name, mut value, length, missing) => {
                     let came = rest.len().min(missing);
                     let room = VALUE_BYTES_MAX.min(length).saturating_sub(value.len());
                     value.extend_from_slice(&rest[..came.min(room)]);
                     self.start += came;
                     if came < missing {
-                        self.state = State::Value(name, value, length, missing - came);
+                        self.state = DecoderState::Value(name, value, length, missing - came);
                         return false;
                     }
                     self.entry.add(&name, &value);

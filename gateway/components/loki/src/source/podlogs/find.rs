@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, time::SystemTime};
 
 use common::{
     kubernetes::{
-        labels::{Labels, name, namespace},
-        pod::{self, Container as Spec, Pod},
+        labels::{TargetLabelBuilder, name, namespace},
+        pod::{self, CachedContainer as Spec, Pod},
         watch::{Objects, join},
     },
     scrape::status::moment,
@@ -74,7 +74,7 @@ impl Snapshot {
             };
             match resource.wanted() {
                 Ok(wanted) => {
-                    let search = Selection {
+                    let search = PodSelection {
                         snapshot: self,
                         resource,
                         wanted,
@@ -100,14 +100,14 @@ impl Snapshot {
 }
 
 /// The evaluation of one resource.
-struct Selection<'w> {
+struct PodSelection<'w> {
     snapshot: &'w Snapshot,
     resource: &'w PodLogs,
     wanted: CompiledPodLogs,
     keeps_meta: bool,
 }
 
-impl Selection<'_> {
+impl PodSelection<'_> {
     fn run(&self, found: &mut Vec<DiscoveredContainer>, report: &mut ReconcileReport) {
         let (mut set, mut scratch) = (LabelSet::new(), Scratch::default());
         let pods: BTreeMap<_, _> = self.snapshot.pods.iter().collect();
@@ -155,7 +155,7 @@ impl Selection<'_> {
     }
 
     /// Returns the labels shared by all containers of a pod.
-    fn of_pod(&self, pod: &Pod) -> Labels {
+    fn of_pod(&self, pod: &Pod) -> TargetLabelBuilder {
         let metadata = kube::Resource::meta(self.resource);
         let mut labels = pod::labels(pod);
         labels.set("podlogs_namespace", namespace(metadata));
@@ -172,7 +172,7 @@ impl Selection<'_> {
         labels
     }
 
-    fn of_container(&self, pod: &Labels, of: &Pod, container: &Spec) -> Target {
+    fn of_container(&self, pod: &TargetLabelBuilder, of: &Pod, container: &Spec) -> Target {
         let mut labels = pod.clone();
         labels.set("pod_container_init", container.is_init.to_string());
         labels.set("pod_container_name", &*container.name);

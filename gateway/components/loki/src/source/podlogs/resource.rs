@@ -16,12 +16,12 @@ use serde::Deserialize;
 pub(super) struct PodLogs {
     metadata: ObjectMeta,
     #[serde(default)]
-    spec: Spec,
+    spec: PodLogsSpec,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Spec {
+struct PodLogsSpec {
     /// Selects pods.
     #[serde(default)]
     selector: LabelSelector,

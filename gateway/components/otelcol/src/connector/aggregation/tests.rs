@@ -29,12 +29,12 @@ use super::*;
 const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Counts the requests since the last flush, in a metric with a configurable name.
-struct Requests {
+struct RequestCounter {
     name: Arc<String>,
     count: i64,
 }
 
-impl Aggregate for Requests {
+impl Aggregate for RequestCounter {
     type Settings = String;
 
     fn new(name: Arc<String>, _now: u64) -> Self {
@@ -75,13 +75,13 @@ impl Aggregate for Requests {
 
 /// Records the tenant, headers, metric name and count of each batch.
 #[derive(Default)]
-struct Output {
+struct RecordingOutput {
     is_full: AtomicBool,
     taken: Mutex<Vec<String>>,
     came: Notify,
 }
 
-impl Consumer for Output {
+impl Consumer for RecordingOutput {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             self.came.notify_one();
@@ -111,7 +111,7 @@ impl Consumer for Output {
     }
 }
 
-impl Output {
+impl RecordingOutput {
     /// Returns the batches received since the last call, sorted by tenant.
     fn taken(&self) -> Vec<String> {
         let mut taken = mem::take(&mut *self.taken.lock().unwrap());
@@ -121,13 +121,13 @@ impl Output {
 }
 
 /// A component context that successive instances share.
-struct Fixture {
+struct AggregationFixture {
     ctx: ComponentContext,
-    output: Arc<Output>,
+    output: Arc<RecordingOutput>,
     folder: tempfile::TempDir,
 }
 
-impl Fixture {
+impl AggregationFixture {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         Self {
@@ -138,7 +138,7 @@ impl Fixture {
     }
 
     /// Simulates a crash and restart.
-    async fn crash(&mut self, instance: Instance) {
+    async fn crash(&mut self, instance: TestInstance) {
         instance.running.abort();
         assert!(instance.running.await.unwrap_err().is_cancelled());
         self.ctx.services().log().clone().close();
@@ -156,11 +156,11 @@ impl Fixture {
         }
     }
 
-    fn instance(&self, name: &'static str) -> Instance {
+    fn instance(&self, name: &'static str) -> TestInstance {
         self.instance_with(name, INTERVAL)
     }
 
-    fn instance_with(&self, name: &'static str, interval: Duration) -> Instance {
+    fn instance_with(&self, name: &'static str, interval: Duration) -> TestInstance {
         let output = self.output.clone();
         let aggregation = Arc::new(Aggregation::new(
             &self.ctx,
@@ -173,8 +173,8 @@ impl Fixture {
             let (aggregation, stop) = (aggregation.clone(), stop.clone());
             async move { aggregation.run(stop).await }
         });
-        Instance {
-            input: Input(aggregation),
+        TestInstance {
+            input: TestInput(aggregation),
             intake: Intake::new(&self.ctx),
             stop,
             running,
@@ -188,16 +188,16 @@ fn ctx(folder: &tempfile::TempDir) -> ComponentContext {
     ComponentContext::alone("otelcol.connector.requests.x", services)
 }
 
-struct Input(Arc<Aggregation<Requests>>);
+struct TestInput(Arc<Aggregation<RequestCounter>>);
 
-impl Consumer for Input {
+impl Consumer for TestInput {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move { self.0.accept(&batch).await })
     }
 }
 
-struct Instance {
-    input: Input,
+struct TestInstance {
+    input: TestInput,
     intake: Intake,
     stop: CancellationToken,
     running: JoinHandle<Result<(), String>>,
@@ -216,7 +216,7 @@ fn batch(tenant: &str, headers: &[(&str, &str)]) -> Batch {
     Batch { context, payload }
 }
 
-impl Instance {
+impl TestInstance {
     /// Submits a request and waits until it is durable.
     async fn count(&self, tenant: &str, headers: &[(&str, &str)]) {
         let taken = self.intake.submit(&self.input, batch(tenant, headers));
@@ -231,7 +231,7 @@ impl Instance {
 
 #[tokio::test]
 async fn only_durable_spans_are_counted_and_flushed_on_stop() {
-    let fixture = Fixture::new();
+    let fixture = AggregationFixture::new();
     let instance = fixture.instance("requests");
     // A batch that is staged but never committed.
     drop(instance.input.consume(batch("a", &[])).await.unwrap());
@@ -247,7 +247,7 @@ async fn only_durable_spans_are_counted_and_flushed_on_stop() {
 
 #[tokio::test(start_paused = true)]
 async fn refused_metrics_are_retried() {
-    let fixture = Fixture::new();
+    let fixture = AggregationFixture::new();
     // A blocking task stops the paused clock from auto-advancing.
     let (_stands_still, end) = mpsc::channel::<()>();
     spawn_blocking(move || end.recv());
@@ -264,7 +264,7 @@ async fn refused_metrics_are_retried() {
 
 #[tokio::test(start_paused = true)]
 async fn crash_neither_loses_nor_double_counts_spans() {
-    let mut fixture = Fixture::new();
+    let mut fixture = AggregationFixture::new();
     let (_stands_still, end) = mpsc::channel::<()>();
     spawn_blocking(move || end.recv());
     let instance = fixture.instance("requests");
@@ -284,7 +284,7 @@ async fn crash_neither_loses_nor_double_counts_spans() {
 
 #[tokio::test]
 async fn reload_loses_no_metrics() {
-    let fixture = Fixture::new();
+    let fixture = AggregationFixture::new();
     let before = fixture.instance("old");
     before.count("", &[]).await;
     // The output refuses the metrics, so the next instance sends them.
@@ -306,7 +306,7 @@ async fn reload_loses_no_metrics() {
 
 #[tokio::test]
 async fn zero_interval_flushes_after_every_batch() {
-    let fixture = Fixture::new();
+    let fixture = AggregationFixture::new();
     let instance = fixture.instance_with("requests", Duration::ZERO);
     for _ in 0..2 {
         instance.count("", &[]).await;

@@ -16,11 +16,11 @@ const WINDOW: Duration = Duration::from_secs(1);
 pub(super) struct Sampler {
     initial: u64,
     thereafter: u64,
-    kinds: Mutex<[Window; 6]>,
+    kinds: Mutex<[SamplingWindow; 6]>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Window {
+struct SamplingWindow {
     began: Option<Instant>,
     seen: u64,
 }
@@ -49,7 +49,7 @@ impl Sampler {
             .began
             .is_none_or(|began| now.duration_since(began) >= WINDOW)
         {
-            *window = Window {
+            *window = SamplingWindow {
                 began: Some(now),
                 seen: 0,
             };

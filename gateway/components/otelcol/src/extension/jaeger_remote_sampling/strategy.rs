@@ -10,65 +10,65 @@ const DEFAULT_PROBABILITY: f64 = 0.001;
 /// Jaeger's `SamplingStrategyResponse` message.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Strategy {
-    #[prost(enumeration = "Kind", tag = "1")]
+    #[prost(enumeration = "StrategyKind", tag = "1")]
     kind: i32,
     #[prost(message, optional, tag = "2")]
-    share: Option<Share>,
+    share: Option<ProbabilisticStrategy>,
     #[prost(message, optional, tag = "3")]
-    rate: Option<Rate>,
+    rate: Option<RateLimitingStrategy>,
     #[prost(message, optional, tag = "4")]
-    operations: Option<Operations>,
+    operations: Option<PerOperationStrategies>,
 }
 
 /// The strategy type for operations without their own rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
-pub(super) enum Kind {
+pub(super) enum StrategyKind {
     Probabilistic = 0,
     RateLimiting = 1,
 }
 
 /// Probabilistic sampling.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-struct Share {
+struct ProbabilisticStrategy {
     #[prost(double, tag = "1")]
     share: f64,
 }
 
 /// Rate-limited sampling.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-struct Rate {
+struct RateLimitingStrategy {
     #[prost(int32, tag = "1")]
     per_second: i32,
 }
 
 /// Strategies by root span name.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Operations {
+struct PerOperationStrategies {
     #[prost(double, tag = "1")]
     others: f64,
     #[prost(double, tag = "2")]
     at_least_per_second: f64,
     #[prost(message, repeated, tag = "3")]
-    rules: Vec<Operation>,
+    rules: Vec<OperationStrategy>,
     #[prost(double, tag = "4")]
     at_most_per_second: f64,
 }
 
 /// The strategy of one operation.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Operation {
+struct OperationStrategy {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(message, optional, tag = "2")]
-    share: Option<Share>,
+    share: Option<ProbabilisticStrategy>,
 }
 
 impl Strategy {
     fn share(share: f64) -> Self {
         Self {
-            kind: Kind::Probabilistic.into(),
-            share: Some(Share { share }),
+            kind: StrategyKind::Probabilistic.into(),
+            share: Some(ProbabilisticStrategy { share }),
             ..Self::default()
         }
     }
@@ -76,13 +76,14 @@ impl Strategy {
     /// Encodes as JSON with all fields present and the type as a name, which the JavaScript and
     /// Python clients require.
     pub(super) fn to_json(&self) -> Json {
-        let share =
-            |share: &Option<Share>| share.map(|Share { share }| json!({ "samplingRate": share }));
-        let kind = match self.kind() {
-            Kind::Probabilistic => "PROBABILISTIC",
-            Kind::RateLimiting => "RATE_LIMITING",
+        let share = |share: &Option<ProbabilisticStrategy>| {
+            share.map(|ProbabilisticStrategy { share }| json!({ "samplingRate": share }))
         };
-        let rate = |rate: Rate| json!({ "maxTracesPerSecond": rate.per_second });
+        let kind = match self.kind() {
+            StrategyKind::Probabilistic => "PROBABILISTIC",
+            StrategyKind::RateLimiting => "RATE_LIMITING",
+        };
+        let rate = |rate: RateLimitingStrategy| json!({ "maxTracesPerSecond": rate.per_second });
         let operations = self.operations.as_ref().map(|operations| {
             let rules = operations.rules.iter().map(|rule| {
                 json!({ "operation": rule.name, "probabilisticSampling": share(&rule.share) })
@@ -162,8 +163,8 @@ fn inherit(service: &mut Strategy, others: &Strategy) {
                 .filter(|rule| !named.contains(&rule.name));
             own.rules.extend(missing.cloned());
         }
-        (None, Some(Share { share })) => {
-            service.operations = Some(Operations {
+        (None, Some(ProbabilisticStrategy { share })) => {
+            service.operations = Some(PerOperationStrategies {
                 others: share,
                 ..usual.clone()
             });
@@ -178,9 +179,9 @@ fn service(strategy: &Json) -> Result<Strategy, String> {
     if rules.is_empty() {
         return Ok(found);
     }
-    let mut operations = Operations {
+    let mut operations = PerOperationStrategies {
         others: found.share.map_or(DEFAULT_PROBABILITY, |share| share.share),
-        ..Operations::default()
+        ..PerOperationStrategies::default()
     };
     for strategy in rules {
         let (name, share) = (text(strategy, "operation")?, rule(strategy)?.share);
@@ -193,7 +194,7 @@ fn service(strategy: &Json) -> Result<Strategy, String> {
             continue;
         }
         let name = name.to_owned();
-        operations.rules.push(Operation { name, share });
+        operations.rules.push(OperationStrategy { name, share });
     }
     found.operations = Some(operations);
     Ok(found)
@@ -209,8 +210,8 @@ fn rule(strategy: &Json) -> Result<Strategy, String> {
     Ok(match text(strategy, "type")? {
         "probabilistic" => Strategy::share(parameter),
         "ratelimiting" => Strategy {
-            kind: Kind::RateLimiting.into(),
-            rate: Some(Rate {
+            kind: StrategyKind::RateLimiting.into(),
+            rate: Some(RateLimitingStrategy {
                 per_second: parameter as i32,
             }),
             ..Strategy::default()

@@ -37,11 +37,11 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 
 /// The journals of all tenants, opened on first use.
 #[derive(Default)]
-pub(super) struct Journals(Mutex<HashMap<Tenant, Arc<OnceCell<Journal>>>>);
+pub(super) struct Journals(Mutex<HashMap<Tenant, Arc<OnceCell<CumulativeJournal>>>>);
 
 /// The journal of one tenant.
 #[derive(Clone, Debug)]
-pub(super) struct Journal {
+pub(super) struct CumulativeJournal {
     key: QueueKey,
     queue: wal::Queue,
     /// When the journal was created, as Unix time in nanoseconds.
@@ -58,10 +58,10 @@ impl Journals {
         ctx: &ComponentContext,
         tenant: &Tenant,
         deltas: &Arc<Mutex<Deltas>>,
-    ) -> Result<Journal, Refusal> {
+    ) -> Result<CumulativeJournal, Refusal> {
         let place = lock(&self.0).entry(tenant.clone()).or_default().clone();
         let journal = place.get_or_try_init(|| async {
-            let journal = Journal::open(ctx, tenant).await?;
+            let journal = CumulativeJournal::open(ctx, tenant).await?;
             let (latest, _) = journal.read().await?;
             lock(deltas).convert(&latest.encode(), First::Dropped, |_| true);
             Ok(journal)
@@ -95,7 +95,7 @@ impl Journals {
     }
 }
 
-impl Journal {
+impl CumulativeJournal {
     async fn open(ctx: &ComponentContext, tenant: &Tenant) -> Result<Self, String> {
         let key = QueueKey {
             signal: Signal::Metrics,
@@ -208,7 +208,7 @@ mod tests {
         let ctx =
             ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services.clone());
         let (log, tenant) = (services.log(), Tenant::default());
-        let journal = Journal::open(&ctx, &tenant).await.unwrap();
+        let journal = CumulativeJournal::open(&ctx, &tenant).await.unwrap();
         for (names, value) in [(&["a", "b"][..], 1), (&["a"], 2), (&["a"], 3)] {
             let staged = journal.stage(&tenant, totals(names, value, value as u64));
             let appends = staged

@@ -17,7 +17,7 @@ const POINTS: u32 = 1;
 
 /// Moves the attributes `keys` from items to their resources. Returns `None` if nothing changes.
 pub(super) fn regroup(signal: Signal, body: &[u8], keys: &[String]) -> Option<Vec<u8>> {
-    let mut groups = Groups::default();
+    let mut groups = ResourceGroups::default();
     for resource in resources(body) {
         groups.recent.clear();
         for scope in resource.scopes() {
@@ -30,7 +30,7 @@ pub(super) fn regroup(signal: Signal, body: &[u8], keys: &[String]) -> Option<Ve
                         continue;
                     }
                 };
-                let (moved, rest) = take(entry, attributes, keys);
+                let (moved, rest) = extract_attributes(entry, attributes, keys);
                 let group = groups.of(resource, moved);
                 write::bytes(&mut group.scope(scope).entries, INNER, &rest);
             }
@@ -40,7 +40,11 @@ pub(super) fn regroup(signal: Signal, body: &[u8], keys: &[String]) -> Option<Ve
 }
 
 /// Splits an item into the attributes named by `keys`, in that order, and the rest.
-fn take<'a>(item: &'a [u8], field: u32, keys: &[String]) -> (Vec<&'a [u8]>, Cow<'a, [u8]>) {
+fn extract_attributes<'a>(
+    item: &'a [u8],
+    field: u32,
+    keys: &[String],
+) -> (Vec<&'a [u8]>, Cow<'a, [u8]>) {
     let attributes = || messages(item, field);
     let find = |key: &String| attributes().find(|attribute| key_of(attribute) == key.as_bytes());
     let moved: Vec<&[u8]> = keys.iter().filter_map(find).collect();
@@ -73,8 +77,8 @@ fn has_key(attributes: &[&[u8]], key: &[u8]) -> bool {
 }
 
 #[derive(Default)]
-struct Groups<'a> {
-    list: Vec<Group<'a>>,
+struct ResourceGroups<'a> {
+    list: Vec<ResourceGroup<'a>>,
     /// Group index by attributes and schema URL.
     places: HashMap<Vec<u8>, usize>,
     /// Group index by moved attributes, cached for the current resource.
@@ -82,7 +86,7 @@ struct Groups<'a> {
 }
 
 /// A resource and its scopes.
-struct Group<'a> {
+struct ResourceGroup<'a> {
     identity: Vec<u8>,
     schema_url: &'a str,
     scopes: Vec<ScopeGroup<'a>>,
@@ -105,9 +109,9 @@ struct MetricGroup {
     data: Vec<u8>,
 }
 
-impl<'a> Groups<'a> {
+impl<'a> ResourceGroups<'a> {
     /// Returns the group for an item of `resource` from which the attributes `moved` were taken.
-    fn of(&mut self, resource: Resource<'a>, moved: Vec<&'a [u8]>) -> &mut Group<'a> {
+    fn of(&mut self, resource: Resource<'a>, moved: Vec<&'a [u8]>) -> &mut ResourceGroup<'a> {
         let place = match self.recent.get(&moved) {
             Some(place) => *place,
             None => {
@@ -140,7 +144,7 @@ impl<'a> Groups<'a> {
                     identity.extend_from_slice(field.raw);
                 }
             }
-            self.list.push(Group {
+            self.list.push(ResourceGroup {
                 identity,
                 schema_url: resource.schema_url(),
                 scopes: Vec::new(),
@@ -176,7 +180,7 @@ impl<'a> Groups<'a> {
         }
         let key = (field, head, rest);
         for point in messages(data, POINTS) {
-            let (moved, point) = take(point, kind.attributes(), keys);
+            let (moved, point) = extract_attributes(point, kind.attributes(), keys);
             let scope = self.of(resource, moved).scope(scope);
             let place = match scope.places.get(&key) {
                 Some(place) => *place,
@@ -214,7 +218,7 @@ impl<'a> Groups<'a> {
     }
 }
 
-impl<'a> Group<'a> {
+impl<'a> ResourceGroup<'a> {
     fn scope(&mut self, scope: Scope<'a>) -> &mut ScopeGroup<'a> {
         let place = self.places.entry((scope.identity(), scope.schema_url()));
         let place = *place.or_insert_with(|| {

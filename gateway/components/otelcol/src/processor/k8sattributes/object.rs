@@ -150,7 +150,7 @@ impl KeyValues {
 
 /// An owner reference.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Owner {
+pub(super) struct OwnerRef {
     pub(super) kind: Box<str>,
     pub(super) name: Box<str>,
     pub(super) uid: Box<str>,
@@ -163,7 +163,7 @@ pub(super) struct Object {
     pub(super) namespace: Box<str>,
     pub(super) name: Box<str>,
     pub(super) uid: Box<str>,
-    pub(super) owners: Box<[Owner]>,
+    pub(super) owners: Box<[OwnerRef]>,
     pub(super) labels: KeyValues,
     pub(super) annotations: KeyValues,
 }
@@ -171,7 +171,7 @@ pub(super) struct Object {
 impl Object {
     pub(super) fn new(kind: Kind, metadata: &ObjectMeta, wanted: &RequiredFields) -> Self {
         let owners = metadata.owner_references.iter().flatten();
-        let owners = owners.map(|owner| Owner {
+        let owners = owners.map(|owner| OwnerRef {
             kind: owner.kind.as_str().into(),
             name: owner.name.as_str().into(),
             uid: owner.uid.as_str().into(),
@@ -190,7 +190,7 @@ impl Object {
     }
 
     /// Returns the controlling owner of the given kind.
-    pub(super) fn controller(&self, kind: &str) -> Option<&Owner> {
+    pub(super) fn controller(&self, kind: &str) -> Option<&OwnerRef> {
         let mut owners = self.owners.iter();
         owners.find(|owner| owner.is_controller && &*owner.kind == kind)
     }
@@ -203,12 +203,12 @@ pub(super) struct Container {
     /// The image in the pod spec.
     pub(super) image: Box<str>,
     /// `None` until the container has started.
-    pub(super) run: Option<Run>,
+    pub(super) run: Option<ContainerInstance>,
 }
 
 /// The current or last instance of a container.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Run {
+pub(super) struct ContainerInstance {
     /// The container ID without the runtime prefix.
     pub(super) id: Box<str>,
     /// The image ID that the runtime reports.
@@ -321,9 +321,9 @@ fn containers(pod: &PodObject) -> Box<[Container]> {
     containers.into()
 }
 
-fn run(status: &ContainerStatus) -> Run {
+fn run(status: &ContainerStatus) -> ContainerInstance {
     let id = text(&status.container_id);
-    Run {
+    ContainerInstance {
         id: id.split_once("://").map_or(id, |(_, id)| id).into(),
         image: status.image_id.as_str().into(),
         restarts: status.restart_count,

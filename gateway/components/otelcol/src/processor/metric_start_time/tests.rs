@@ -16,9 +16,9 @@ const SECOND: u64 = 1_000_000_000;
 
 /// Records the start time in seconds and the value of each sum.
 #[derive(Default)]
-struct Output(std::sync::Mutex<Vec<(u64, f64)>>);
+struct RecordingOutput(std::sync::Mutex<Vec<(u64, f64)>>);
 
-impl Consumer for Output {
+impl Consumer for RecordingOutput {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         let Payload::Otlp(otlp) = &batch.payload else {
             panic!("{batch:?}");
@@ -42,7 +42,7 @@ impl Consumer for Output {
 async fn sent(arguments: &str, start: &str) -> Vec<(u64, f64)> {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     let ctx = ComponentContext::alone("otelcol.processor.metric_start_time.x", services);
-    let output = Arc::<Output>::default();
+    let output = Arc::<RecordingOutput>::default();
     let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}")).unwrap();
     for (value, second) in [(10, 100), (15, 200), (25, 300)] {
         // A new instance each time simulates a reload.

@@ -48,30 +48,30 @@ pub(super) struct DbSanitizer {
     sanitize_span_name: bool,
     /// Configures sanitization for SQL databases.
     #[block(default)]
-    sql: Database,
+    sql: DatabaseBlock,
     /// Configures sanitization for Redis.
     #[block(default)]
-    redis: Database,
+    redis: DatabaseBlock,
     /// Configures sanitization for Valkey.
     #[block(default)]
-    valkey: Database,
+    valkey: DatabaseBlock,
     /// Configures sanitization for Memcached.
     #[block(default)]
-    memcached: Database,
+    memcached: DatabaseBlock,
     /// Configures sanitization for MongoDB.
     #[block(default)]
-    mongo: Database,
+    mongo: DatabaseBlock,
     /// Configures sanitization for OpenSearch.
     #[block(default)]
-    opensearch: Database,
+    opensearch: DatabaseBlock,
     /// Configures sanitization for Elasticsearch.
     #[block(default)]
-    es: Database,
+    es: DatabaseBlock,
 }
 
 /// Sanitization settings for one type of database.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Database {
+pub(super) struct DatabaseBlock {
     /// Whether to sanitize this database's statements. This also applies to log bodies.
     #[attr(default = false)]
     enabled: bool,
@@ -82,7 +82,7 @@ pub(super) struct Database {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum DatabaseKind {
     Sql,
     Redis,
     Valkey,
@@ -101,7 +101,7 @@ pub(super) struct Sanitizers {
     url_names: bool,
     database_names: bool,
     /// Attributes with statements.
-    databases: Vec<(Kind, HashSet<String>)>,
+    databases: Vec<(DatabaseKind, HashSet<String>)>,
 }
 
 impl Sanitizers {
@@ -110,13 +110,13 @@ impl Sanitizers {
         let url = url.filter(|url| url.enabled);
         let databases = db.into_iter().flat_map(|db| {
             [
-                (Kind::Sql, &db.sql),
-                (Kind::Redis, &db.redis),
-                (Kind::Valkey, &db.valkey),
-                (Kind::Memcached, &db.memcached),
-                (Kind::Mongo, &db.mongo),
-                (Kind::OpenSearch, &db.opensearch),
-                (Kind::Elasticsearch, &db.es),
+                (DatabaseKind::Sql, &db.sql),
+                (DatabaseKind::Redis, &db.redis),
+                (DatabaseKind::Valkey, &db.valkey),
+                (DatabaseKind::Memcached, &db.memcached),
+                (DatabaseKind::Mongo, &db.mongo),
+                (DatabaseKind::OpenSearch, &db.opensearch),
+                (DatabaseKind::Elasticsearch, &db.es),
             ]
         });
         let databases = databases.filter(|(_, database)| database.enabled);
@@ -199,7 +199,7 @@ impl Sanitizers {
     }
 }
 
-impl Kind {
+impl DatabaseKind {
     fn has(self, system: &str) -> bool {
         match self {
             Self::Sql => Dialect::of(system).is_some(),

@@ -51,20 +51,20 @@ pub(super) const BODY: [Names; 4] = [
 #[derive(Debug)]
 pub(super) struct RedactionReport {
     summary: Summary,
-    pub(super) removed: Keys,
-    pub(super) masked: Keys,
-    pub(super) allowed: Keys,
-    pub(super) ignored: Keys,
+    pub(super) removed: RedactedKeys,
+    pub(super) masked: RedactedKeys,
+    pub(super) allowed: RedactedKeys,
+    pub(super) ignored: RedactedKeys,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Keys {
+pub(super) struct RedactedKeys {
     count: i64,
     /// `None` unless the summary lists keys.
     names: Option<Vec<String>>,
 }
 
-impl Keys {
+impl RedactedKeys {
     pub(super) fn record(&mut self, key: &str) {
         self.count += 1;
         if let Some(names) = &mut self.names {
@@ -75,7 +75,7 @@ impl Keys {
 
 impl RedactionReport {
     pub(super) fn nothing(summary: Summary) -> Self {
-        let keys = || Keys {
+        let keys = || RedactedKeys {
             count: 0,
             names: (summary == Summary::Debug).then(Vec::new),
         };

@@ -46,14 +46,14 @@ pub(super) struct RetryPolicy {
 }
 
 /// An IMDS client, with an IMDSv2 token if one is available.
-struct Instance<'a> {
+struct ImdsClient<'a> {
     host_env: &'a HostEnvironment,
     place: String,
     token: Option<String>,
     retry: RetryPolicy,
 }
 
-impl<'a> Instance<'a> {
+impl<'a> ImdsClient<'a> {
     async fn open(host_env: &'a HostEnvironment, retry: RetryPolicy) -> Self {
         let place = host_env.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
         let place = place.unwrap_or_else(|| METADATA.to_owned());
@@ -108,7 +108,7 @@ pub(super) async fn ec2(
     retry: RetryPolicy,
     tags: &[Regex],
 ) -> Detected {
-    let instance = Instance::open(host_env, retry).await;
+    let instance = ImdsClient::open(host_env, retry).await;
     instance.get("meta-data/instance-id").await?;
     let about = instance.document().await?;
     let name = instance
@@ -244,7 +244,7 @@ pub(super) async fn eks(host_env: &HostEnvironment) -> Detected {
         backoff_max: BACKOFF,
     };
     // Nodes may block IMDS access from pods.
-    if let Ok(about) = Instance::open(host_env, once).await.document().await {
+    if let Ok(about) = ImdsClient::open(host_env, once).await.document().await {
         found = found.pick(&about, &[("cloud.account.id", "/accountId")]);
     }
     Ok(found)

@@ -80,7 +80,7 @@ pub(super) async fn alibaba_ecs(host_env: &HostEnvironment) -> Detected {
         ("host.type", "instance/instance-type"),
     ];
     let header = [("X-aliyun-ecs-metadata-token", &*token)];
-    texts_of(
+    fetch_strings(
         host_env,
         &format!("{PLACE}/meta-data/"),
         &header,
@@ -105,11 +105,11 @@ pub(super) async fn tencent_cvm(host_env: &HostEnvironment) -> Detected {
         ("host.type", "instance/instance-type"),
     ];
     let place = "http://metadata.tencentyun.com/latest/meta-data/";
-    texts_of(host_env, place, &[], fixed, &texts).await
+    fetch_strings(host_env, place, &[], fixed, &texts).await
 }
 
 /// Fetches one attribute per path below a base URL.
-async fn texts_of(
+async fn fetch_strings(
     host_env: &HostEnvironment,
     place: &str,
     headers: &[(&str, &str)],

@@ -19,7 +19,7 @@ attribute_catalog! {
 const METADATA: &str = "169.254.169.254";
 
 /// The attributes detected so far, and the errors for missing ones.
-struct Machine<'a> {
+struct GcpAttributes<'a> {
     host_env: &'a HostEnvironment,
     place: String,
     found: DetectedAttributes,
@@ -41,7 +41,7 @@ pub(super) async fn gcp(
     let host = host_env
         .variable("GCE_METADATA_HOST")
         .unwrap_or_else(|| METADATA.to_owned());
-    let mut machine = Machine {
+    let mut machine = GcpAttributes {
         host_env,
         place: format!("http://{host}/computeMetadata/v1"),
         found: DetectedAttributes::conventional([("cloud.provider", "gcp")]),
@@ -54,7 +54,7 @@ pub(super) async fn gcp(
     }
 }
 
-impl Machine<'_> {
+impl GcpAttributes<'_> {
     async fn get(&self, path: &str) -> Result<String, String> {
         let url = format!("{}/{path}", self.place);
         self.host_env

@@ -67,7 +67,7 @@ pub(super) async fn system(
     let id = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
     let id = id.iter().find_map(|path| host_env.file(path).ok());
     found.add_known("host.id", id.as_deref().map(str::trim));
-    let release = Release::read(host_env);
+    let release = OsRelease::read(host_env);
     found.add_known("os.name", release.value("ID"));
     found.add_known("os.version", release.version(host_env));
     let kernel = rustix::system::uname();
@@ -166,9 +166,9 @@ fn architecture() -> &'static str {
 }
 
 /// `/etc/os-release`.
-struct Release(String);
+struct OsRelease(String);
 
-impl Release {
+impl OsRelease {
     fn read(host_env: &HostEnvironment) -> Self {
         let file = host_env.file("/etc/os-release");
         Self(

@@ -75,7 +75,7 @@ impl<C: AttributeCatalog> Toggles<C> {
 
 /// Enables or disables one attribute.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Toggle {
+pub(super) struct AttributeToggle {
     /// Whether to add the attribute.
     #[attr]
     enabled: bool,
@@ -88,7 +88,7 @@ pub(super) fn attributes_schema<C: AttributeCatalog>() -> Schema {
         } else {
             "Disabled by default."
         };
-        Field::block::<Toggle>(name, doc, false, 0)
+        Field::block::<AttributeToggle>(name, doc, false, 0)
     };
     Schema {
         doc: "Selects the attributes to add.",
@@ -104,7 +104,7 @@ impl<C: AttributeCatalog> Arguments for Toggles<C> {
     fn from_fields(fields: &mut Fields<'_, '_>) -> Option<Self> {
         let mut added = Vec::new();
         for (name, is_added) in C::ATTRIBUTES {
-            let toggle = fields.optional_block::<Toggle>(name)?;
+            let toggle = fields.optional_block::<AttributeToggle>(name)?;
             if toggle.map_or(*is_added, |toggle| toggle.enabled) {
                 added.push(*name);
             }

@@ -10,7 +10,7 @@ use prometheus_client::{
 use super::{policies::PolicyResult, traces::SpanOutcome};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Labels {
+struct DecisionLabels {
     component_id: String,
     sampled: &'static str,
     decision: &'static str,
@@ -50,7 +50,7 @@ impl PolicyResult {
 impl SamplingMetrics {
     pub(super) fn new<'a>(ctx: &ComponentContext, policies: impl Iterator<Item = &'a str>) -> Self {
         let metrics = ctx.services().metrics();
-        let decided: Family<Labels, Counter> = metrics.family(
+        let decided: Family<DecisionLabels, Counter> = metrics.family(
             "otelcol_processor_tail_sampling_global_count_traces_sampled",
             "Traces decided, by decision",
         );
@@ -61,7 +61,7 @@ impl SamplingMetrics {
         let component_id = || ctx.id().to_string();
         let of_decision = |answer: PolicyResult| {
             let (sampled, decision) = answer.words();
-            let labels = Labels {
+            let labels = DecisionLabels {
                 component_id: component_id(),
                 sampled,
                 decision,

@@ -145,8 +145,8 @@ impl Policy {
             Self::SpanCount { least, most } => {
                 summary.spans >= *least && most.is_none_or(|most| summary.spans <= most)
             }
-            Self::Spans(bucket) => bucket.take(summary.spans.into(), now),
-            Self::Bytes(bucket) => bucket.take(summary.bytes, now),
+            Self::Spans(bucket) => bucket.try_acquire(summary.spans.into(), now),
+            Self::Bytes(bucket) => bucket.try_acquire(summary.bytes, now),
             Self::And(policies) => all_sample(policies, id, summary, now),
             Self::Not(policy) => policy.answer(id, summary, now) != PolicyResult::Sampled,
             Self::Drop(policies) => {
@@ -190,7 +190,7 @@ impl TokenBucket {
     }
 
     /// Takes `tokens` if there are enough.
-    fn take(&mut self, tokens: u64, now: Instant) -> bool {
+    fn try_acquire(&mut self, tokens: u64, now: Instant) -> bool {
         let since = self.filled.replace(now);
         let passed = since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
         let filled = self.tokens + passed.as_secs_f64() * self.per_second;

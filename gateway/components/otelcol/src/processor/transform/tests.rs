@@ -10,7 +10,7 @@ fn arguments(text: &str) -> Result<Arguments, String> {
 
 /// Returns the transformed request, or `None` if nothing changes.
 fn transformed(text: &str, signal: Signal, request: &Value) -> Result<Option<Value>, String> {
-    let program = Program::new(&arguments(text)?, "example").unwrap();
+    let program = TransformProgram::new(&arguments(text)?, "example").unwrap();
     let body = json::to_protobuf(signal, request.to_string().as_bytes(), &Budget::default());
     let changed = program.apply(signal, &body.unwrap(), &Client::default());
     let changed = changed.map_err(|failure| failure.to_string())?;

@@ -9,7 +9,7 @@ use common::{
     positions::Position,
 };
 use stanza::{Entry, Map, Piece, Splitter, State, Value};
-use tail::{Disk, FileRegistry, Line, ReadPosition, Start, System, Tailer};
+use tail::{FileRegistry, FileSystem, Line, ReadPosition, Start, System, Tailer};
 use tokio::time::Instant;
 
 use super::{Files, Settings};
@@ -165,7 +165,7 @@ impl Records {
         true
     }
 
-    fn take(&mut self, pieces: Vec<Piece>) {
+    fn add_pieces(&mut self, pieces: Vec<Piece>) {
         let observed = clock::nanoseconds().cast_signed();
         let last = self.record;
         let first = last - pieces.len() as u64 + 1;
@@ -245,7 +245,7 @@ impl Lines for Records {
         for mut line in lines {
             line.text = self.settings.text.charset.text(line.text);
             let pieces = self.split(line);
-            self.take(pieces);
+            self.add_pieces(pieces);
         }
     }
 
@@ -266,7 +266,7 @@ impl Lines for Records {
     async fn forward(&mut self, is_over: bool) {
         if is_over || self.is_quiet() {
             let pieces = self.pieces(true);
-            self.take(pieces);
+            self.add_pieces(pieces);
         }
         if is_over {
             self.settings.pipeline.finish(&mut self.state)
@@ -282,7 +282,7 @@ impl Lines for Records {
             return;
         }
         let path = Path::new(&*self.path);
-        let is_it = |stat: tail::Stat| stat.id == place.file && stat.size == bytes;
+        let is_it = |stat: tail::FileStat| stat.id == place.file && stat.size == bytes;
         if System.stat(path).is_ok_and(is_it)
             && let Err(error) = std::fs::remove_file(path)
         {

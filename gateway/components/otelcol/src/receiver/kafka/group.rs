@@ -46,12 +46,12 @@ pub(super) fn metadata(partition: &Partition, record: &Record) -> Metadata {
 pub(super) struct RecordGroup {
     /// The records' OTLP requests. Concatenated requests are a valid request.
     pub(super) body: Vec<u8>,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<GroupedRecord>,
 }
 
 /// One record in a [`RecordGroup`].
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct GroupedRecord {
     bytes: usize,
     items: u64,
     metadata: Metadata,
@@ -62,7 +62,7 @@ impl RecordGroup {
     /// body unchanged.
     pub(super) fn push(&mut self, request: &[u8], items: u64, metadata: Metadata) {
         self.body.extend_from_slice(request);
-        self.parts.push(Part {
+        self.parts.push(GroupedRecord {
             bytes: request.len(),
             items,
             metadata,
@@ -72,7 +72,7 @@ impl RecordGroup {
 
 /// Splits the batch of a [`RecordGroup`] into one batch per record.
 pub(super) struct PerRecord<C> {
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<GroupedRecord>,
     pub(super) next: C,
 }
 
@@ -161,9 +161,9 @@ mod tests {
 
     /// Records the offset and body of each batch, and refuses the body `bad`.
     #[derive(Default)]
-    struct Recorder(Mutex<Vec<(String, Bytes)>>);
+    struct BatchRecorder(Mutex<Vec<(String, Bytes)>>);
 
-    impl Consumer for Recorder {
+    impl Consumer for BatchRecorder {
         fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
             Box::pin(async move {
                 let body = batch.payload.otlp()?.bytes().unwrap();
@@ -193,7 +193,7 @@ mod tests {
         };
         let consumer = PerRecord {
             parts: group.parts,
-            next: Recorder::default(),
+            next: BatchRecorder::default(),
         };
         assert_eq!(consumer.consume(batch).await.unwrap().rejected, 1);
         let expected = [

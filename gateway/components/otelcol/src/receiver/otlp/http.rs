@@ -42,7 +42,7 @@ pub(super) struct HttpService {
 
 /// The two encodings of OTLP/HTTP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum HttpEncoding {
     Protobuf,
     Json,
 }
@@ -87,7 +87,7 @@ impl HttpService {
         if let Some(reason) = self.ingest.admission.refuse_unrouted(signal) {
             return plain(StatusCode::NOT_FOUND, format!("{reason}\n"));
         }
-        let Some(form) = Form::of(&head.headers) else {
+        let Some(form) = HttpEncoding::of(&head.headers) else {
             let message = "content-type must be application/x-protobuf or application/json\n";
             return plain(StatusCode::UNSUPPORTED_MEDIA_TYPE, message);
         };
@@ -96,15 +96,15 @@ impl HttpService {
             Err(answer) => return *answer,
         };
         let read_as = match form {
-            Form::Protobuf => admission::Form::Protobuf,
-            Form::Json => admission::Form::Json,
+            HttpEncoding::Protobuf => admission::Form::Protobuf,
+            HttpEncoding::Json => admission::Form::Json,
         };
         match self.ingest.take(signal, read_as, codec, head, body).await {
             Ok(accepted) => {
                 let partial = partial_success(accepted);
                 let body = match form {
-                    Form::Protobuf => partial.encode(),
-                    Form::Json => partial.encode_json(signal).into(),
+                    HttpEncoding::Protobuf => partial.encode(),
+                    HttpEncoding::Json => partial.encode_json(signal).into(),
                 };
                 form.answer(StatusCode::OK, body)
             }
@@ -114,7 +114,7 @@ impl HttpService {
 
     /// Converts a refusal to an OTLP/HTTP error response, whose body is a `Status` in the encoding
     /// of the request.
-    fn refuse(&self, form: Form, refusal: &Refusal) -> Answer {
+    fn refuse(&self, form: HttpEncoding, refusal: &Refusal) -> Answer {
         let (http, code, delay) = match refusal.kind {
             RefusalKind::Unavailable { retry_after } => (
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -138,8 +138,8 @@ impl HttpService {
         let mut answer = form.answer(
             http,
             match form {
-                Form::Protobuf => status.encode(),
-                Form::Json => status.encode_json().into(),
+                HttpEncoding::Protobuf => status.encode(),
+                HttpEncoding::Json => status.encode_json().into(),
             },
         );
         let headers = answer.headers_mut();
@@ -152,7 +152,7 @@ impl HttpService {
     }
 }
 
-impl Form {
+impl HttpEncoding {
     fn of(headers: &HeaderMap) -> Option<Self> {
         match content_type(headers)?.as_str() {
             "application/x-protobuf" => Some(Self::Protobuf),

@@ -19,12 +19,12 @@ const NEW: &[u8] = include_bytes!("collector-0.158.gz");
 const OLD: &[u8] = include_bytes!("collector-0.120.gz");
 
 /// Records the number of each log record and accepts up to `room` of them.
-struct Output {
+struct RecordingOutput {
     taken: Mutex<Vec<u64>>,
     room: usize,
 }
 
-impl Output {
+impl RecordingOutput {
     fn new(room: usize) -> Self {
         let taken = Mutex::default();
         Self { taken, room }
@@ -38,7 +38,7 @@ impl Output {
     }
 }
 
-impl Consumer for Output {
+impl Consumer for RecordingOutput {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let mut taken = self.taken.lock().unwrap();
@@ -75,7 +75,7 @@ fn ctx(folder: &Path) -> ComponentContext {
     ComponentContext::alone("otelcol.exporter.otlp.default", services)
 }
 
-async fn import(ctx: &ComponentContext, folder: &Path, to: &Output) {
+async fn import(ctx: &ComponentContext, folder: &Path, to: &RecordingOutput) {
     let unsent = Unsent {
         ctx,
         to,
@@ -95,16 +95,16 @@ async fn imports_once_across_restarts_without_modifying_the_file() {
     let path = left.join("exporter_otlp__logs");
     std::fs::write(&path, unpack(NEW)).unwrap();
     let before = ctx(&log);
-    let first = Output::new(150);
+    let first = RecordingOutput::new(150);
     import(&before, &left, &first).await;
     before.services().log().clone().close();
 
     let after = ctx(&log);
-    let second = Output::new(usize::MAX);
+    let second = RecordingOutput::new(usize::MAX);
     import(&after, &left, &second).await;
     let taken = [first.taken(), second.taken()].concat();
     assert_eq!(taken, (0..400).collect::<Vec<_>>());
-    let third = Output::new(usize::MAX);
+    let third = RecordingOutput::new(usize::MAX);
     import(&after, &left, &third).await;
     assert!(third.taken().is_empty());
     assert!(std::fs::read(&path).unwrap() == unpack(NEW));

@@ -22,7 +22,7 @@ pub(super) struct Payload<'a> {
     #[serde(borrow, default)]
     pub(super) traces: Option<&'a RawValue>,
     #[serde(default, deserialize_with = "told")]
-    pub(super) meta: Meta,
+    pub(super) meta: FaroMeta,
 }
 
 fn items<'de: 'a, 'a, D: Deserializer<'de>>(from: D) -> Result<Vec<&'a RawValue>, D::Error> {
@@ -52,15 +52,15 @@ fn forget_nulls(value: &mut Json) {
 
 /// A string field that accepts any JSON value.
 #[derive(Debug, Default)]
-struct Text(String);
+struct LenientString(String);
 
-impl<'de> Deserialize<'de> for Text {
+impl<'de> Deserialize<'de> for LenientString {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         Json::deserialize(from).map(|value| Self(shown(&value)))
     }
 }
 
-impl std::ops::Deref for Text {
+impl std::ops::Deref for LenientString {
     type Target = str;
 
     fn deref(&self) -> &str {
@@ -68,32 +68,32 @@ impl std::ops::Deref for Text {
     }
 }
 
-type Texts = BTreeMap<String, Text>;
+type StringMap = BTreeMap<String, LenientString>;
 
 /// Metadata shared by all items of a request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Meta {
-    sdk: Sdk,
-    pub(super) app: App,
-    user: User,
-    session: Session,
-    page: Page,
-    browser: Browser,
-    view: View,
+pub(super) struct FaroMeta {
+    sdk: SdkMeta,
+    pub(super) app: AppMeta,
+    user: UserMeta,
+    session: SessionMeta,
+    page: PageMeta,
+    browser: BrowserMeta,
+    view: ViewMeta,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Sdk {
+struct SdkMeta {
     name: String,
     version: String,
-    integrations: Vec<Integration>,
+    integrations: Vec<SdkIntegration>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Integration {
+struct SdkIntegration {
     name: String,
     version: String,
 }
@@ -101,7 +101,7 @@ struct Integration {
 /// A web application.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct App {
+pub(super) struct AppMeta {
     pub(super) name: String,
     namespace: String,
     pub(super) release: String,
@@ -111,50 +111,50 @@ pub(super) struct App {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct User {
-    email: Text,
-    id: Text,
-    username: Text,
-    attributes: Texts,
+struct UserMeta {
+    email: LenientString,
+    id: LenientString,
+    username: LenientString,
+    attributes: StringMap,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Session {
-    id: Text,
-    attributes: Texts,
+struct SessionMeta {
+    id: LenientString,
+    attributes: StringMap,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Page {
-    id: Text,
-    url: Text,
-    attributes: Texts,
+struct PageMeta {
+    id: LenientString,
+    url: LenientString,
+    attributes: StringMap,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Browser {
+struct BrowserMeta {
     name: String,
     version: String,
     os: String,
     mobile: bool,
     user_agent: String,
     language: String,
-    viewport_width: Text,
-    viewport_height: Text,
+    viewport_width: LenientString,
+    viewport_height: LenientString,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct View {
+struct ViewMeta {
     name: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Trace {
+struct TraceContext {
     trace_id: String,
     span_id: String,
 }
@@ -163,11 +163,11 @@ struct Trace {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Log {
-    message: Text,
+    message: LenientString,
     level: String,
-    context: Texts,
+    context: StringMap,
     timestamp: String,
-    trace: Trace,
+    trace: TraceContext,
 }
 
 /// An error and its stack trace.
@@ -176,11 +176,11 @@ pub(super) struct Log {
 pub(super) struct Exception {
     #[serde(rename = "type")]
     kind: String,
-    value: Text,
+    value: LenientString,
     pub(super) stacktrace: Option<Stacktrace>,
     timestamp: String,
-    trace: Trace,
-    context: Texts,
+    trace: TraceContext,
+    context: StringMap,
 }
 
 /// A stack trace.
@@ -209,8 +209,8 @@ pub(super) struct Measurement {
     kind: String,
     values: BTreeMap<String, f64>,
     timestamp: String,
-    trace: Trace,
-    context: Texts,
+    trace: TraceContext,
+    context: StringMap,
 }
 
 /// An application event.
@@ -219,9 +219,9 @@ pub(super) struct Measurement {
 pub(super) struct Event {
     name: String,
     domain: String,
-    attributes: Texts,
+    attributes: StringMap,
     timestamp: String,
-    trace: Trace,
+    trace: TraceContext,
 }
 
 /// Names and values in the order in which they were first set.
@@ -249,13 +249,13 @@ impl Pairs {
         }
     }
 
-    fn texts(&mut self, prefix: &str, texts: &Texts) {
+    fn add_strings(&mut self, prefix: &str, texts: &StringMap) {
         for (name, text) in texts {
             self.text(format!("{prefix}{name}"), text);
         }
     }
 
-    fn trace(&mut self, trace: &Trace) {
+    fn trace(&mut self, trace: &TraceContext) {
         self.text("traceID", &trace.trace_id);
         self.text("spanID", &trace.span_id);
     }
@@ -323,7 +323,7 @@ fn time(text: &str) -> String {
     }
 }
 
-impl Meta {
+impl FaroMeta {
     pub(super) fn pairs(&self) -> Pairs {
         let Self {
             sdk,
@@ -351,12 +351,12 @@ impl Meta {
         pairs.text("user_email", &user.email);
         pairs.text("user_id", &user.id);
         pairs.text("user_username", &user.username);
-        pairs.texts("user_attr_", &user.attributes);
+        pairs.add_strings("user_attr_", &user.attributes);
         pairs.text("session_id", &session.id);
-        pairs.texts("session_attr_", &session.attributes);
+        pairs.add_strings("session_attr_", &session.attributes);
         pairs.text("page_id", &page.id);
         pairs.text("page_url", &page.url);
-        pairs.texts("page_attr_", &page.attributes);
+        pairs.add_strings("page_attr_", &page.attributes);
         pairs.text("browser_name", &browser.name);
         pairs.text("browser_version", &browser.version);
         pairs.text("browser_os", &browser.os);
@@ -380,7 +380,7 @@ impl Log {
         pairs.text("kind", "log");
         pairs.text("message", &self.message);
         pairs.text("level", &self.level);
-        pairs.texts("context_", &self.context);
+        pairs.add_strings("context_", &self.context);
         pairs.trace(&self.trace);
         pairs
     }
@@ -400,7 +400,7 @@ impl Exception {
             &format!("{}: {}{frames}", self.kind, &*self.value),
         );
         pairs.text("hash", &xxh3_64(self.value.as_bytes()).to_string());
-        pairs.texts("context_", &self.context);
+        pairs.add_strings("context_", &self.context);
         pairs.trace(&self.trace);
         pairs
     }
@@ -430,7 +430,7 @@ impl Measurement {
             pairs.text(name, &format!("{value:.6}"));
         }
         pairs.trace(&self.trace);
-        pairs.texts("context_", &self.context);
+        pairs.add_strings("context_", &self.context);
         for (name, value) in &self.values {
             pairs.set(format!("value_{name}"), number(*value));
         }
@@ -445,7 +445,7 @@ impl Event {
         pairs.text("kind", "event");
         pairs.text("event_name", &self.name);
         pairs.text("event_domain", &self.domain);
-        pairs.texts("event_data_", &self.attributes);
+        pairs.add_strings("event_data_", &self.attributes);
         pairs.trace(&self.trace);
         pairs
     }

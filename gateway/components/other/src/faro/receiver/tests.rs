@@ -11,7 +11,7 @@ fn share() -> Share {
 }
 
 fn lines(arguments: &Arguments, item: Pairs) -> Vec<(Arc<Labels>, Entry)> {
-    let meta = payload::Meta::default().pairs();
+    let meta = payload::FaroMeta::default().pairs();
     let mut share = share();
     let mut lines = Lines::new(arguments, &meta, &mut share);
     lines.add(item).unwrap();
@@ -102,7 +102,7 @@ fn labels_use_static_or_entry_values() {
 
 #[test]
 fn limits_total_log_size_per_request() {
-    let (arguments, mut meta) = (arguments(""), payload::Meta::default());
+    let (arguments, mut meta) = (arguments(""), payload::FaroMeta::default());
     meta.app.name = "x".repeat(LINES_BYTES_MAX / 10);
     let meta = meta.pairs();
     let mut share = share();

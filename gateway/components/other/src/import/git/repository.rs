@@ -30,8 +30,8 @@ use super::{
     SshKey,
     checkout::{checkout, unwritable},
     place::{Account, Place},
-    ssh::Session,
-    web::Web,
+    ssh::SshSession,
+    web::GitHttpTransport,
 };
 
 /// Name prefix of a commit's checkout directory.
@@ -55,7 +55,7 @@ pub(super) struct Repository {
 }
 
 /// The result of a fetch request.
-enum Received {
+enum FetchResult {
     Nothing,
     Commit(ObjectId),
 }
@@ -162,9 +162,9 @@ impl Repository {
             return Ok(Some((store, commit)));
         }
         match receive(&self.names(), true, present)? {
-            Received::Commit(id) if present == Some(id) => return Ok(None),
-            Received::Commit(id) => return Ok(Some((store, id))),
-            Received::Nothing => {}
+            FetchResult::Commit(id) if present == Some(id) => return Ok(None),
+            FetchResult::Commit(id) => return Ok(Some((store, id))),
+            FetchResult::Nothing => {}
         }
         if !self.may_be_commit() {
             return Err(self.unknown());
@@ -188,9 +188,9 @@ impl Repository {
         is_shallow: bool,
         present: Option<ObjectId>,
         stop: &CancellationToken,
-    ) -> Result<Received, String> {
+    ) -> Result<FetchResult, String> {
         let failed = |error: String| format!("cannot fetch {}: {error}", self.place);
-        let wanted = Wanted {
+        let wanted = FetchRequest {
             store,
             specs,
             is_shallow,
@@ -199,14 +199,14 @@ impl Repository {
         match &self.place {
             Place::Web(url, account) => {
                 let account = self.account.as_ref().or(account.as_ref());
-                let web = Web::new(account, stop).map_err(failed)?;
+                let web = GitHttpTransport::new(account, stop).map_err(failed)?;
                 let address =
                     gix::url::parse(url.as_str()).map_err(|error| failed(sentence(error)))?;
                 let transport = Transport::new_http(web, address, Protocol::V2, false);
                 wanted.receive(url, transport).map_err(failed)
             }
             Place::Ssh(address) => {
-                let opened = Session::open(address, self.key.as_ref(), &self.folder, stop);
+                let opened = SshSession::open(address, self.key.as_ref(), &self.folder, stop);
                 let (session, transport) = opened.map_err(failed)?;
                 let url = address.to_bstring().to_string();
                 let received = wanted.receive(&url, transport);
@@ -275,7 +275,7 @@ impl Repository {
 }
 
 /// A fetch request.
-struct Wanted<'a> {
+struct FetchRequest<'a> {
     store: &'a Store,
     specs: &'a [String],
     /// Whether to omit history.
@@ -284,8 +284,8 @@ struct Wanted<'a> {
     present: Option<ObjectId>,
 }
 
-impl Wanted<'_> {
-    fn receive(&self, url: &str, transport: impl Talk) -> Result<Received, String> {
+impl FetchRequest<'_> {
+    fn receive(&self, url: &str, transport: impl Talk) -> Result<FetchResult, String> {
         let specs = self.specs.iter().map(String::as_str);
         let remote = self.store.remote_at(url).map_err(sentence)?;
         let remote = remote.with_fetch_tags(Tags::None);
@@ -305,11 +305,11 @@ impl Wanted<'_> {
         };
         let first = self.specs.iter().find_map(named).or(mappings.first());
         let Some(first) = first.and_then(|mapping| mapping.remote.peeled_id()) else {
-            return Ok(Received::Nothing);
+            return Ok(FetchResult::Nothing);
         };
         let first = first.to_owned();
         if self.present == Some(first) {
-            return Ok(Received::Commit(first));
+            return Ok(FetchResult::Commit(first));
         }
         let prepared = if self.is_shallow {
             prepared.with_shallow(Shallow::DepthAtRemote(NonZeroU32::MIN))
@@ -318,7 +318,7 @@ impl Wanted<'_> {
         };
         let received = prepared.receive(Discard, &AtomicBool::new(false));
         received.map_err(sentence)?;
-        Ok(Received::Commit(first))
+        Ok(FetchResult::Commit(first))
     }
 }
 

@@ -40,20 +40,20 @@ const ASKPASS: &str = "#!/bin/sh\nprintf '%s\\n' \"$CORTEN_SSH_PASSPHRASE\"\n";
 
 /// A running ssh process. It is killed on drop or when the pull is cancelled.
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct SshSession {
     child: Arc<Mutex<Child>>,
-    files: Files,
+    files: SshTempFiles,
 }
 
 /// Temporary files used by ssh.
 #[derive(Debug)]
-struct Files {
+struct SshTempFiles {
     key: PathBuf,
     askpass: PathBuf,
     words: PathBuf,
 }
 
-impl Session {
+impl SshSession {
     /// Opens a session to the host in `address`.
     ///
     /// # Errors
@@ -64,7 +64,7 @@ impl Session {
         folder: &Path,
         stop: &CancellationToken,
     ) -> Result<(Self, Connection<ChildStdout, ChildStdin>), String> {
-        let files = Files {
+        let files = SshTempFiles {
             key: folder.join("key"),
             askpass: folder.join("askpass"),
             words: folder.join("ssh.err"),
@@ -116,7 +116,7 @@ impl Session {
     }
 }
 
-impl Drop for Session {
+impl Drop for SshSession {
     fn drop(&mut self) {
         end(&self.child);
         for file in [&self.files.key, &self.files.askpass, &self.files.words] {
@@ -132,7 +132,7 @@ fn end(child: &Mutex<Child>) {
     let _ = child.wait();
 }
 
-fn command(address: &Url, key: Option<&SshKey>, files: &Files) -> io::Result<Command> {
+fn command(address: &Url, key: Option<&SshKey>, files: &SshTempFiles) -> io::Result<Command> {
     let mut command = Command::new("ssh");
     for option in OPTIONS {
         command.args(["-o", option]);
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn ssh_command_sets_user_and_key_and_never_prompts() {
         let folder = tempfile::tempdir().unwrap();
-        let files = Files {
+        let files = SshTempFiles {
             key: folder.path().join("key"),
             askpass: folder.path().join("askpass"),
             words: folder.path().join("words"),

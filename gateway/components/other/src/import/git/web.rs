@@ -45,15 +45,15 @@ const AGENT: HeaderValue =
     HeaderValue::from_static(concat!("git/corten-", env!("CARGO_PKG_VERSION")));
 
 /// Sends Git's HTTP requests.
-pub(super) struct Web {
-    sender: Sender,
+pub(super) struct GitHttpTransport {
+    sender: BlockingSender,
     /// The repository's base URL after redirects.
     redirected: Option<String>,
 }
 
 /// Sends requests from a blocking thread.
 #[derive(Clone)]
-struct Sender {
+struct BlockingSender {
     client: Client,
     runtime: Handle,
     authorization: Option<HeaderValue>,
@@ -63,7 +63,7 @@ struct Sender {
 /// A fully buffered response.
 type Answer = (Parts, Bytes);
 
-impl Web {
+impl GitHttpTransport {
     /// Creates a client for one pull. It stops sending when the pull is cancelled.
     ///
     /// # Errors
@@ -83,7 +83,7 @@ impl Web {
             ping_timeout: IDLE_TIMEOUT,
             cookies: false,
         };
-        let sender = Sender {
+        let sender = BlockingSender {
             client: Client::new(settings),
             runtime: Handle::current(),
             authorization: account.map(authorization).transpose()?,
@@ -96,7 +96,12 @@ impl Web {
     }
 
     /// Sends a GET for `base` followed by `rest`, following redirects.
-    fn look(&mut self, base: &str, rest: &str, headers: &HeaderMap) -> Result<Answer, String> {
+    fn follow_redirects(
+        &mut self,
+        base: &str,
+        rest: &str,
+        headers: &HeaderMap,
+    ) -> Result<Answer, String> {
         let mut base = base.to_owned();
         for _ in 0..=REDIRECTS_MAX {
             let address = format!("{base}{rest}");
@@ -171,7 +176,7 @@ fn succeeded(head: &Parts) -> Result<(), String> {
 
 // === impl Sender ===
 
-impl Sender {
+impl BlockingSender {
     fn send(&self, mut request: Request<Full<Bytes>>) -> Result<Answer, String> {
         if let Some(value) = &self.authorization {
             let headers = request.headers_mut();
@@ -220,25 +225,25 @@ fn lines(head: &Parts) -> Bytes {
 
 // === impl Web ===
 
-impl Http for Web {
-    type Headers = Part;
-    type ResponseBody = Part;
-    type PostBody = Exchange;
+impl Http for GitHttpTransport {
+    type Headers = ResponseReader;
+    type ResponseBody = ResponseReader;
+    type PostBody = HttpExchange;
 
     fn get(
         &mut self,
         url: &str,
         base: &str,
         headers: impl IntoIterator<Item = impl AsRef<str>>,
-    ) -> gix::Result<GetResponse<Part, Part>> {
+    ) -> gix::Result<GetResponse<ResponseReader, ResponseReader>> {
         let headers = parsed(headers).map_err(gix::Error::from_error)?;
         let (base, rest) = url.split_at(base.trim_end_matches('/').len());
-        let asked = self.look(base, rest, &headers);
+        let asked = self.follow_redirects(base, rest, &headers);
         let failed = |why| gix::Error::from_error(io::Error::other(why));
         let (head, body) = asked.map_err(failed)?;
         Ok(GetResponse {
-            headers: Part::Here(Cursor::new(lines(&head))),
-            body: Part::Here(Cursor::new(body)),
+            headers: ResponseReader::Here(Cursor::new(lines(&head))),
+            body: ResponseReader::Here(Cursor::new(body)),
         })
     }
 
@@ -248,20 +253,20 @@ impl Http for Web {
         _: &str,
         headers: impl IntoIterator<Item = impl AsRef<str>>,
         _: PostBodyDataKind,
-    ) -> gix::Result<PostResponse<Part, Part, Exchange>> {
+    ) -> gix::Result<PostResponse<ResponseReader, ResponseReader, HttpExchange>> {
         let mut request = Request::new(());
         *request.method_mut() = Method::POST;
         *request.uri_mut() = url.parse().map_err(gix::Error::from_error)?;
         *request.headers_mut() = parsed(headers).map_err(gix::Error::from_error)?;
-        let exchange = Exchange(Arc::new(Mutex::new(Shared {
+        let exchange = HttpExchange(Arc::new(Mutex::new(SharedExchange {
             sender: self.sender.clone(),
             request,
             body: Vec::new(),
             answer: None,
         })));
         Ok(PostResponse {
-            headers: Part::ToCome(exchange.clone(), Of::Head),
-            body: Part::ToCome(exchange.clone(), Of::Body),
+            headers: ResponseReader::ToCome(exchange.clone(), ResponseSection::Head),
+            body: ResponseReader::ToCome(exchange.clone(), ResponseSection::Body),
             post_body: exchange,
         })
     }
@@ -278,17 +283,17 @@ impl Http for Web {
 
 /// A request whose body is being written, and its response.
 #[derive(Clone)]
-pub(super) struct Exchange(Arc<Mutex<Shared>>);
+pub(super) struct HttpExchange(Arc<Mutex<SharedExchange>>);
 
-struct Shared {
-    sender: Sender,
+struct SharedExchange {
+    sender: BlockingSender,
     request: Request<()>,
     body: Vec<u8>,
     answer: Option<Result<(Bytes, Bytes), String>>,
 }
 
-impl Exchange {
-    fn lock(&self) -> MutexGuard<'_, Shared> {
+impl HttpExchange {
+    fn lock(&self) -> MutexGuard<'_, SharedExchange> {
         // A panic cannot leave the state inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -309,7 +314,7 @@ impl Exchange {
     }
 }
 
-impl Write for Exchange {
+impl Write for HttpExchange {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.lock().body.extend_from_slice(bytes);
         Ok(bytes.len())
@@ -322,24 +327,24 @@ impl Write for Exchange {
 
 /// Selects a part of a response.
 #[derive(Clone, Copy)]
-pub(super) enum Of {
+pub(super) enum ResponseSection {
     Head,
     Body,
 }
 
 /// The headers or the body of a response.
-pub(super) enum Part {
+pub(super) enum ResponseReader {
     Here(Cursor<Bytes>),
-    ToCome(Exchange, Of),
+    ToCome(HttpExchange, ResponseSection),
 }
 
-impl Part {
+impl ResponseReader {
     fn cursor(&mut self) -> io::Result<&mut Cursor<Bytes>> {
         if let Self::ToCome(exchange, which) = self {
             let (head, body) = exchange.answer()?;
             *self = Self::Here(Cursor::new(match which {
-                Of::Head => head,
-                Of::Body => body,
+                ResponseSection::Head => head,
+                ResponseSection::Body => body,
             }));
         }
         match self {
@@ -349,13 +354,13 @@ impl Part {
     }
 }
 
-impl Read for Part {
+impl Read for ResponseReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.cursor()?.read(buffer)
     }
 }
 
-impl BufRead for Part {
+impl BufRead for ResponseReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         self.cursor()?.fill_buf()
     }

@@ -16,16 +16,16 @@ pub(super) enum Auth {
     AppRole(AppRole),
     /// Authenticates by sending custom data to a login path.
     #[block("custom")]
-    Custom(Custom),
+    Custom(CustomAuth),
     /// Authenticates with a Kubernetes service account.
     #[block("kubernetes")]
-    Kubernetes(Kubernetes),
+    Kubernetes(KubernetesAuth),
     /// Authenticates with LDAP.
     #[block("ldap")]
-    Ldap(Ldap),
+    Ldap(LdapAuth),
     /// Authenticates with an existing token.
     #[block("token")]
-    Token(Token),
+    Token(TokenAuth),
     /// Authenticates with a Vault username and password.
     #[block("userpass")]
     UserPass(UserPass),
@@ -50,7 +50,7 @@ pub(super) struct AppRole {
 
 /// Authentication with a custom login request.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Custom {
+pub(super) struct CustomAuth {
     /// The body of the login request.
     #[attr]
     data: BTreeMap<String, Secret>,
@@ -64,7 +64,7 @@ pub(super) struct Custom {
 
 /// Kubernetes service account authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Kubernetes {
+pub(super) struct KubernetesAuth {
     /// The mount path of the auth method.
     #[attr(default = "kubernetes")]
     mount_path: String,
@@ -78,7 +78,7 @@ pub(super) struct Kubernetes {
 
 /// LDAP authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Ldap {
+pub(super) struct LdapAuth {
     /// The mount path of the auth method.
     #[attr(default = "ldap")]
     mount_path: String,
@@ -92,7 +92,7 @@ pub(super) struct Ldap {
 
 /// Token authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Token {
+pub(super) struct TokenAuth {
     /// The token.
     #[attr]
     token: Secret,
@@ -123,7 +123,7 @@ impl Auth {
             (path, json!({"password": password.expose()}))
         };
         let (path, body) = match self {
-            Self::Token(Token { token }) => return Ok(token.clone()),
+            Self::Token(TokenAuth { token }) => return Ok(token.clone()),
             Self::AppRole(role) => {
                 let secret = if role.wrapping_token {
                     unwrapped(&role.secret, vault).await?

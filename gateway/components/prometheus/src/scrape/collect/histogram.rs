@@ -6,10 +6,10 @@ use protos::prometheus::{
 };
 
 use super::super::{
-    classic::{Part, PendingHistogram},
+    classic::{HistogramRole, PendingHistogram},
     limits::ScrapeError,
 };
-use super::{Collector, Encoded};
+use super::{Collector, EncodedExemplar};
 
 /// First byte of the cache key of a converted histogram. It is invalid in UTF-8, so it cannot
 /// collide with a scraped series.
@@ -38,7 +38,7 @@ impl Collector {
         encoded: &[u8],
         time: i64,
         start: Option<i64>,
-        mut exemplars: Vec<Encoded>,
+        mut exemplars: Vec<EncodedExemplar>,
     ) -> Result<(), ScrapeError> {
         let fit = self.settings.limits.fit(encoded)?;
         let encoded = fit.as_deref().unwrap_or(encoded);
@@ -101,10 +101,10 @@ impl Collector {
     }
 
     /// Returns the histogram that a series belongs to, and its role in it.
-    fn part_of(&mut self, series: Series<'_>) -> Result<Option<(u32, Part)>, ScrapeError> {
+    fn part_of(&mut self, series: Series<'_>) -> Result<Option<(u32, HistogramRole)>, ScrapeError> {
         self.read_labels(series)?;
         let family = self.known.name();
-        let Some(part) = Part::of(self.set.get(NAME), family, self.set.get("le")) else {
+        let Some(part) = HistogramRole::of(self.set.get(NAME), family, self.set.get("le")) else {
             return Ok(None);
         };
         self.set.set(NAME, family);

@@ -46,7 +46,7 @@ fn scrape(
     collector: &mut Collector,
     time: i64,
     text: &str,
-) -> (Result<(), String>, Counts, Vec<String>) {
+) -> (Result<(), String>, ScrapeCounts, Vec<String>) {
     collect(collector, time, text, Format::OpenMetrics)
 }
 
@@ -55,7 +55,7 @@ fn collect(
     time: i64,
     text: &str,
     format: Format,
-) -> (Result<(), String>, Counts, Vec<String>) {
+) -> (Result<(), String>, ScrapeCounts, Vec<String>) {
     collector.begin(time);
     let mut parser = Parser::new(format, Options::default());
     parser.feed(text.as_bytes());
@@ -169,7 +169,7 @@ fn relabeling_skips_report_series() {
     let (_, _, ended) = scrape(&mut collector, 3000, "");
     assert_eq!(ended, ["a,from=test stale@3000"]);
     collector.begin(4000);
-    collector.report(&Report::default(), &Counts::default());
+    collector.report(&Report::default(), &ScrapeCounts::default());
     let reported = lines(&collector.written().0);
     assert_eq!(reported.last().unwrap(), "up 0@4000");
 }

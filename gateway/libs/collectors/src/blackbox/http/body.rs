@@ -18,7 +18,7 @@ const PIECE_BYTES: usize = 4096;
 
 /// The result of reading a body.
 #[derive(Debug, Default)]
-pub(super) struct Body {
+pub(super) struct BodySummary {
     /// Uncompressed size in bytes.
     pub(super) length: u64,
     pub(super) text: Vec<u8>,
@@ -32,9 +32,9 @@ pub(super) async fn read(
     compression: &str,
     length_max: u64,
     is_kept: bool,
-) -> Body {
-    let sink = Sink {
-        body: Body::default(),
+) -> BodySummary {
+    let sink = BodySink {
+        body: BodySummary::default(),
         length_max,
         is_kept,
     };
@@ -50,7 +50,10 @@ pub(super) async fn read(
             None => break,
             Some(Ok(frame)) => {
                 let data = frame.into_data().unwrap_or_default();
-                trouble = unpacker.take(&data).err().map(|error| error.to_string());
+                trouble = unpacker
+                    .write_chunk(&data)
+                    .err()
+                    .map(|error| error.to_string());
             }
             Some(Err(error)) => trouble = Some(format!("failed to read the body: {error}")),
         }
@@ -61,13 +64,13 @@ pub(super) async fn read(
 }
 
 /// Counts and optionally buffers decompressed bytes.
-struct Sink {
-    body: Body,
+struct BodySink {
+    body: BodySummary,
     length_max: u64,
     is_kept: bool,
 }
 
-impl Write for Sink {
+impl Write for BodySink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let room = match self.length_max {
             0 => u64::MAX,
@@ -102,17 +105,17 @@ impl Write for Sink {
 }
 
 enum Decompressor {
-    Plain(Sink),
-    Gzip(MultiGzDecoder<Sink>),
+    Plain(BodySink),
+    Gzip(MultiGzDecoder<BodySink>),
     /// No byte has arrived yet to tell raw deflate from zlib.
-    Deflate(Option<Sink>),
-    Raw(DeflateDecoder<Sink>),
-    Zlib(ZlibDecoder<Sink>),
-    Brotli(Box<DecompressorWriter<Sink>>),
+    Deflate(Option<BodySink>),
+    Raw(DeflateDecoder<BodySink>),
+    Zlib(ZlibDecoder<BodySink>),
+    Brotli(Box<DecompressorWriter<BodySink>>),
 }
 
 impl Decompressor {
-    fn new(compression: &str, sink: Sink) -> Result<Self, Sink> {
+    fn new(compression: &str, sink: BodySink) -> Result<Self, BodySink> {
         Ok(match &*compression.to_ascii_lowercase() {
             "" | "identity" => Self::Plain(sink),
             "gzip" => Self::Gzip(MultiGzDecoder::new(sink)),
@@ -122,7 +125,7 @@ impl Decompressor {
         })
     }
 
-    fn take(&mut self, data: &Bytes) -> io::Result<()> {
+    fn write_chunk(&mut self, data: &Bytes) -> io::Result<()> {
         if let (Self::Deflate(sink), Some(first)) = (&mut *self, data.first())
             && let Some(sink) = sink.take()
         {
@@ -147,7 +150,7 @@ impl Decompressor {
 
     /// Returns the body. The compressed stream is checked for truncation only if it was read to the
     /// end.
-    fn finish(mut self, is_whole: bool) -> Body {
+    fn finish(mut self, is_whole: bool) -> BodySummary {
         let ended = match &mut self {
             _ if !is_whole => Ok(()),
             Self::Gzip(writer) => writer.try_finish(),

@@ -4,7 +4,7 @@ use super::{MISSING, connect, servers};
 use crate::{
     body::{Body, list},
     http_client::TLS,
-    promtail::Job,
+    promtail::JobConversion,
     relabel,
     table::{
         Converter, Field, block, boolean, duration, elsewhere, map, number, text, texts, within,
@@ -70,14 +70,14 @@ const GCPLOG: &[Field] = &[
 const PULL: &[Field] = &[text("project_id"), text("subscription")];
 const PUSH: &[Field] = &[duration("push_timeout")];
 
-pub(in crate::promtail) fn convert(job: &mut Job<'_>, converter: &mut Converter) {
+pub(in crate::promtail) fn convert(job: &mut JobConversion<'_>, converter: &mut Converter) {
     kafka(job, converter);
     cloudflare(job, converter);
     gcplog(job, converter);
     heroku(job, converter);
 }
 
-fn kafka(job: &mut Job<'_>, converter: &mut Converter) {
+fn kafka(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.kafka";
     let entry = job.node.entry("kafka");
     let Some(kafka) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {
@@ -91,7 +91,7 @@ fn kafka(job: &mut Job<'_>, converter: &mut Converter) {
 }
 
 /// The Cloudflare source has no relabel rules, so they become a separate component.
-fn cloudflare(job: &mut Job<'_>, converter: &mut Converter) {
+fn cloudflare(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.cloudflare";
     let entry = job.node.entry("cloudflare");
     let Some(cloudflare) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {
@@ -111,7 +111,7 @@ fn cloudflare(job: &mut Job<'_>, converter: &mut Converter) {
     job.push(COMPONENT, source);
 }
 
-fn gcplog(job: &mut Job<'_>, converter: &mut Converter) {
+fn gcplog(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.gcplog";
     let entry = job.node.entry("gcplog");
     let Some(gcplog) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {
@@ -131,7 +131,7 @@ fn gcplog(job: &mut Job<'_>, converter: &mut Converter) {
     job.push(COMPONENT, source);
 }
 
-fn heroku(job: &mut Job<'_>, converter: &mut Converter) {
+fn heroku(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.heroku";
     let entry = job.node.entry("heroku_drain");
     let Some(heroku) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {

@@ -7,16 +7,16 @@ use crate::{
     body::{Body, label, list, quote},
     events::{self, choice, escape},
     table::{
-        Converter, Field, Kind, elsewhere, ignored, moved, number, sorted_object, text, texts,
+        Converter, Field, FieldKind, elsewhere, ignored, moved, number, sorted_object, text, texts,
         unsupported,
     },
-    vector::{Vector, block},
+    vector::{VectorTopology, block},
     wiring::DataModel,
     yaml::{Entry, Node},
 };
 
 /// Adds a source component that forwards to the source's consumers.
-fn lines(vector: &mut Vector<'_>, component: &str, source: &Entry, mut body: Body) {
+fn lines(vector: &mut VectorTopology<'_>, component: &str, source: &Entry, mut body: Body) {
     let receivers = vector.receivers(&source.key, "", DataModel::Lines);
     body.set("forward_to", list(&receivers));
     vector
@@ -26,7 +26,7 @@ fn lines(vector: &mut Vector<'_>, component: &str, source: &Entry, mut body: Bod
 }
 
 /// A component with rules that others refer to.
-fn relabel(vector: &mut Vector<'_>, source: &Entry, rules: Vec<Body>, body: &mut Body) {
+fn relabel(vector: &mut VectorTopology<'_>, source: &Entry, rules: Vec<Body>, body: &mut Body) {
     if !rules.is_empty() {
         let mut relabel = Body::default();
         relabel.set("forward_to", "[]");
@@ -63,7 +63,7 @@ fn require_defaults(converter: &mut Converter, source: &Entry) {
     }
 }
 
-pub(super) fn files(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
     const FIELDS: &[Field] = &[
         elsewhere("include"),
         elsewhere("exclude"),
@@ -151,7 +151,7 @@ pub(super) fn files(vector: &mut Vector<'_>, converter: &mut Converter, source: 
 
 /// Adds a file source, followed by a `loki.process` if there are stages.
 fn tail(
-    vector: &mut Vector<'_>,
+    vector: &mut VectorTopology<'_>,
     converter: &mut Converter,
     source: &Entry,
     mut body: Body,
@@ -220,7 +220,7 @@ pub(super) const POD_FIELDS: &[(&str, &str)] = &[
     ("host", "__meta_kubernetes_pod_node_name"),
 ];
 
-pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
     const FIELDS: &[Field] = &[
         elsewhere("extra_label_selector"),
         elsewhere("extra_field_selector"),
@@ -314,7 +314,7 @@ pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &
     tail(vector, converter, source, body, stages);
 }
 
-pub(super) fn journal(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn journal(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
     const FIELDS: &[Field] = &[
         elsewhere("include_units"),
         elsewhere("units"),
@@ -403,7 +403,7 @@ pub(super) fn journal(vector: &mut Vector<'_>, converter: &mut Converter, source
     lines(vector, "loki.source.journal", source, body);
 }
 
-pub(super) fn docker(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn docker(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
     const FIELDS: &[Field] = &[
         elsewhere("docker_host"),
         elsewhere("include_containers"),
@@ -441,7 +441,7 @@ pub(super) fn docker(vector: &mut Vector<'_>, converter: &mut Converter, source:
     if let Some(labels) = source.value.get("include_labels") {
         let mut filter = Body::default();
         filter.set("name", quote("label"));
-        filter.set("values", converter.collection(Kind::Texts, labels));
+        filter.set("values", converter.collection(FieldKind::Texts, labels));
         discovery.block("filter", filter);
     }
     vector
@@ -493,7 +493,7 @@ pub(super) fn docker(vector: &mut Vector<'_>, converter: &mut Converter, source:
     lines(vector, "loki.source.docker", source, body);
 }
 
-pub(super) fn syslog(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn syslog(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
     const FIELDS: &[Field] = &[
         text("address"),
         text("mode").named("protocol").default("tcp"),
@@ -532,7 +532,7 @@ pub(super) fn syslog(vector: &mut Vector<'_>, converter: &mut Converter, source:
     lines(vector, "loki.source.syslog", source, body);
 }
 
-pub(super) fn kafka(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn kafka(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
     const FIELDS: &[Field] = &[
         elsewhere("bootstrap_servers"),
         text("group_id"),

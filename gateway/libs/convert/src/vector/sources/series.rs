@@ -7,7 +7,7 @@ use crate::{
     body::{Body, label, list, quote},
     report::Level,
     table::{Converter, Field, also, boolean, custom, elsewhere, ignored, texts_map, unsupported},
-    vector::{Vector, block, sinks},
+    vector::{VectorTopology, block, sinks},
     wiring::{self, DataModel},
     yaml::{Entry, Node},
 };
@@ -18,7 +18,7 @@ const INTERVALS: &[Field] = &[
 ];
 
 /// Adds a scrape of these targets.
-fn series(vector: &mut Vector<'_>, source: &Entry, targets: String, mut body: Body) {
+fn series(vector: &mut VectorTopology<'_>, source: &Entry, targets: String, mut body: Body) {
     body.set("targets", targets);
     let receivers = vector.receivers(&source.key, "", DataModel::Series);
     body.set("forward_to", list(&receivers));
@@ -32,7 +32,7 @@ fn series(vector: &mut Vector<'_>, source: &Entry, targets: String, mut body: Bo
         .push(block("prometheus.scrape", &source.key, body));
 }
 
-pub(super) fn scrape(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn scrape(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
     const FIELDS: &[Field] = &[
         elsewhere("endpoints"),
         also(INTERVALS),
@@ -74,15 +74,20 @@ pub(super) fn scrape(vector: &mut Vector<'_>, converter: &mut Converter, source:
 const NAMES: &str =
     "the metrics have different names in Corten; update the dashboards and alerts that use them";
 
-pub(super) fn host(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn host(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
     own(vector, converter, source, "prometheus.exporter.unix");
 }
 
-pub(super) fn internal(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn internal(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
     own(vector, converter, source, "prometheus.exporter.self");
 }
 
-fn own(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry, component: &str) {
+fn own(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    source: &Entry,
+    component: &str,
+) {
     const FIELDS: &[Field] = &[
         also(INTERVALS),
         ignored("namespace", NAMES),
@@ -119,7 +124,7 @@ fn own(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry, compo
     series(vector, source, targets, Body::default());
 }
 
-pub(super) fn written(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn written(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
     const FIELDS: &[Field] = &[
         elsewhere("address"),
         elsewhere("path"),

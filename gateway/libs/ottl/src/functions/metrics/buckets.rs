@@ -9,7 +9,7 @@ use crate::functions::editors::inputs;
 use crate::functions::{
     Argument, Function, Kind, editor, literal_text, optional, required, written,
 };
-use crate::record::Record;
+use crate::record::EncodedRecord;
 use crate::{EvalError, Value, coerce};
 
 pub(super) const METRIC: &[Function] = &[editor(
@@ -203,7 +203,7 @@ fn merge(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalEr
     Ok(())
 }
 
-fn set_packed(point: &mut Record<'_>, number: u32, values: &[u64]) {
+fn set_packed(point: &mut EncodedRecord<'_>, number: u32, values: &[u64]) {
     let packed: Vec<u8> = values
         .iter()
         .flat_map(|value| value.to_le_bytes())

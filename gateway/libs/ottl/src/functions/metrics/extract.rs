@@ -26,7 +26,7 @@ pub(super) const TABLE: &[Function] = &[
 ];
 
 /// The fields of a data point that extraction needs.
-struct Point<'m> {
+struct PointFields<'m> {
     attributes: &'m [KeyValue],
     times: (u64, u64),
     sum: Option<f64>,
@@ -45,7 +45,7 @@ fn extract(
             $data
                 .data_points
                 .iter()
-                .map(|point| Point {
+                .map(|point| PointFields {
                     attributes: &point.attributes,
                     times: (point.start_time_unix_nano, point.time_unix_nano),
                     sum: $sum(point.sum),

@@ -11,27 +11,27 @@ const UNKNOWN: &str = "Other";
 
 /// A client and the marker that precedes its version. `others` gives alternative names that apply
 /// if the user agent also contains a keyword.
-struct Client {
+struct UserAgentPattern {
     mark: &'static str,
     name: &'static str,
     others: &'static [(&'static str, &'static str)],
 }
 
-const fn client(mark: &'static str, name: &'static str) -> Client {
+const fn client(mark: &'static str, name: &'static str) -> UserAgentPattern {
     let others = &[];
-    Client { mark, name, others }
+    UserAgentPattern { mark, name, others }
 }
 
 const fn mobile(
     mark: &'static str,
     name: &'static str,
     others: &'static [(&'static str, &'static str)],
-) -> Client {
-    Client { mark, name, others }
+) -> UserAgentPattern {
+    UserAgentPattern { mark, name, others }
 }
 
 /// The first match wins, because browsers also list the browsers that they are compatible with.
-const CLIENTS: &[Client] = &[
+const CLIENTS: &[UserAgentPattern] = &[
     client("facebookexternalhit/", "FacebookBot"),
     client("Slackbot-LinkExpanding ", "Slackbot-LinkExpanding"),
     client("Pingdom.com_bot_version_", "PingdomBot"),

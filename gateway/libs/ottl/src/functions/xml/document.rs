@@ -6,8 +6,8 @@ use quick_xml::{
 };
 
 #[derive(Debug)]
-pub(super) struct Document {
-    nodes: Vec<Node>,
+pub(super) struct XmlDocument {
+    nodes: Vec<XmlNode>,
 }
 
 /// Index of the document node.
@@ -17,14 +17,14 @@ pub(super) const ROOT: usize = 0;
 const DEPTH_MAX: usize = 1000;
 
 #[derive(Debug)]
-pub(super) struct Node {
-    pub(super) kind: Kind,
+pub(super) struct XmlNode {
+    pub(super) kind: NodeKind,
     pub(super) parent: usize,
     pub(super) children: Vec<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum NodeKind {
     Document,
     Element {
         name: String,
@@ -40,7 +40,7 @@ pub(super) enum Kind {
     Notation(String),
 }
 
-impl Kind {
+impl NodeKind {
     pub(super) fn element(name: &str) -> Self {
         Self::Element {
             name: name.to_owned(),
@@ -49,18 +49,18 @@ impl Kind {
     }
 }
 
-impl Node {
+impl XmlNode {
     /// Whether it can have children.
     pub(super) fn can_hold(&self) -> bool {
-        matches!(self.kind, Kind::Document | Kind::Element { .. })
+        matches!(self.kind, NodeKind::Document | NodeKind::Element { .. })
     }
 }
 
-impl Document {
+impl XmlDocument {
     /// Parses a document, or a fragment with several top-level nodes.
     pub(super) fn new(text: &str) -> Result<Self, String> {
-        let root = Node {
-            kind: Kind::Document,
+        let root = XmlNode {
+            kind: NodeKind::Document,
             parent: ROOT,
             children: Vec::new(),
         };
@@ -79,17 +79,19 @@ impl Document {
                 _ => {
                     let content = unescape(&std::mem::take(&mut escaped))?;
                     if at != ROOT || !content.trim().is_empty() {
-                        document.add(at, Kind::Text(content));
+                        document.add(at, NodeKind::Text(content));
                     }
                 }
             }
             let kind = match &event {
                 Event::Start(tag) | Event::Empty(tag) => element(tag)?,
-                Event::CData(content) => Kind::Data(string(content)),
-                Event::Comment(content) => Kind::Comment(string(content)),
-                Event::Decl(content) => Kind::Instruction(string(content)),
-                Event::PI(content) => Kind::Instruction(string(content)),
-                Event::DocType(content) => Kind::Notation(format!("DOCTYPE {}", string(content))),
+                Event::CData(content) => NodeKind::Data(string(content)),
+                Event::Comment(content) => NodeKind::Comment(string(content)),
+                Event::Decl(content) => NodeKind::Instruction(string(content)),
+                Event::PI(content) => NodeKind::Instruction(string(content)),
+                Event::DocType(content) => {
+                    NodeKind::Notation(format!("DOCTYPE {}", string(content)))
+                }
                 Event::Text(_) | Event::GeneralRef(_) => continue,
                 // The reader has checked that the end tag matches an open element.
                 Event::End(_) => {
@@ -117,21 +119,21 @@ impl Document {
         }
     }
 
-    pub(super) fn node(&self, node: usize) -> &Node {
+    pub(super) fn node(&self, node: usize) -> &XmlNode {
         &self.nodes[node]
     }
 
     /// The name of an element.
     pub(super) fn name(&self, node: usize) -> Option<&str> {
         match &self.nodes[node].kind {
-            Kind::Element { name, .. } => Some(name),
+            NodeKind::Element { name, .. } => Some(name),
             _ => None,
         }
     }
 
     pub(super) fn attributes(&self, node: usize) -> &[(String, String)] {
         match &self.nodes[node].kind {
-            Kind::Element { attributes, .. } => attributes,
+            NodeKind::Element { attributes, .. } => attributes,
             _ => &[],
         }
     }
@@ -139,10 +141,11 @@ impl Document {
     /// The concatenated text of a node and its descendants.
     pub(super) fn content(&self, node: usize) -> String {
         match &self.nodes[node].kind {
-            Kind::Text(text) | Kind::Data(text) | Kind::Comment(text) => text.clone(),
+            NodeKind::Text(text) | NodeKind::Data(text) | NodeKind::Comment(text) => text.clone(),
             _ => {
                 let children = self.nodes[node].children.iter();
-                let is_text = |node: &&usize| !matches!(self.nodes[**node].kind, Kind::Comment(_));
+                let is_text =
+                    |node: &&usize| !matches!(self.nodes[**node].kind, NodeKind::Comment(_));
                 children
                     .filter(is_text)
                     .map(|node| self.content(*node))
@@ -152,9 +155,9 @@ impl Document {
     }
 
     /// Appends a child to `parent`.
-    pub(super) fn add(&mut self, parent: usize, kind: Kind) -> usize {
+    pub(super) fn add(&mut self, parent: usize, kind: NodeKind) -> usize {
         let node = self.nodes.len();
-        self.nodes.push(Node {
+        self.nodes.push(XmlNode {
             kind,
             parent,
             children: Vec::new(),
@@ -186,17 +189,17 @@ impl Document {
     }
 
     pub(super) fn remove_attribute(&mut self, node: usize, name: &str) {
-        if let Kind::Element { attributes, .. } = &mut self.nodes[node].kind {
+        if let NodeKind::Element { attributes, .. } = &mut self.nodes[node].kind {
             attributes.retain(|(found, _)| found != name);
         }
     }
 
     /// Replaces a node with a new element that contains it.
     pub(super) fn wrap(&mut self, node: usize, name: &str) {
-        let kind = std::mem::replace(&mut self.nodes[node].kind, Kind::element(name));
+        let kind = std::mem::replace(&mut self.nodes[node].kind, NodeKind::element(name));
         let parent = node;
         let inner = self.nodes.len();
-        self.nodes.push(Node {
+        self.nodes.push(XmlNode {
             kind,
             parent,
             children: Vec::new(),
@@ -215,13 +218,13 @@ impl Document {
 
     pub(super) fn write(&self, node: usize, out: &mut String) {
         match &self.nodes[node].kind {
-            Kind::Document => {}
-            Kind::Text(text) => escape(out, text),
-            Kind::Data(text) => out.push_str(&format!("<![CDATA[{text}]]>")),
-            Kind::Comment(text) => out.push_str(&format!("<!--{text}-->")),
-            Kind::Instruction(text) => out.push_str(&format!("<?{text}?>")),
-            Kind::Notation(text) => out.push_str(&format!("<!{text}>")),
-            Kind::Element { name, attributes } => {
+            NodeKind::Document => {}
+            NodeKind::Text(text) => escape(out, text),
+            NodeKind::Data(text) => out.push_str(&format!("<![CDATA[{text}]]>")),
+            NodeKind::Comment(text) => out.push_str(&format!("<!--{text}-->")),
+            NodeKind::Instruction(text) => out.push_str(&format!("<?{text}?>")),
+            NodeKind::Notation(text) => out.push_str(&format!("<!{text}>")),
+            NodeKind::Element { name, attributes } => {
                 out.push_str(&format!("<{name}"));
                 for (name, value) in attributes {
                     out.push_str(&format!(" {name}=\""));
@@ -242,7 +245,7 @@ fn string(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn element(tag: &BytesStart<'_>) -> Result<Kind, String> {
+fn element(tag: &BytesStart<'_>) -> Result<NodeKind, String> {
     let name = string(tag.name().as_ref());
     // The reader accepts any name, so it would take `a < b > c` for a tag.
     let is_valid = |character: char| character.is_alphanumeric() || "_:.-".contains(character);
@@ -259,7 +262,7 @@ fn element(tag: &BytesStart<'_>) -> Result<Kind, String> {
             unescape(&string(&attribute.value))?,
         ));
     }
-    Ok(Kind::Element { name, attributes })
+    Ok(NodeKind::Element { name, attributes })
 }
 
 fn unescape(text: &str) -> Result<String, String> {

@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 
-use super::document::{Document, Kind, ROOT};
+use super::document::{NodeKind, ROOT, XmlDocument};
 use crate::Value;
 use crate::value::{Map, MapBuilder};
 
 /// Converts each element to a map of its tag, content, attributes and children.
 pub(super) fn whole(text: &str) -> Result<Value<'static>, String> {
-    let document = Document::new(text).map_err(|error| format!("unmarshal xml: {error}"))?;
+    let document = XmlDocument::new(text).map_err(|error| format!("unmarshal xml: {error}"))?;
     let children = &document.node(ROOT).children;
     let root = children.iter().find(|node| document.name(**node).is_some());
     let root = *root.ok_or("unmarshal xml: EOF")?;
@@ -22,7 +22,7 @@ fn local(name: &str) -> &str {
     name.rsplit_once(':').map_or(name, |(_, local)| local)
 }
 
-fn element(document: &Document, node: usize) -> Value<'static> {
+fn element(document: &XmlDocument, node: usize) -> Value<'static> {
     let mut map = Map::default();
     let name = document.name(node).unwrap_or_default();
     map.set("tag", local(name).to_owned().into());
@@ -30,8 +30,8 @@ fn element(document: &Document, node: usize) -> Value<'static> {
     let mut children = Vec::new();
     for child in &document.node(node).children {
         match &document.node(*child).kind {
-            Kind::Text(text) | Kind::Data(text) => content.push_str(text.trim()),
-            Kind::Element { .. } => children.push(element(document, *child)),
+            NodeKind::Text(text) | NodeKind::Data(text) => content.push_str(text.trim()),
+            NodeKind::Element { .. } => children.push(element(document, *child)),
             _ => {}
         }
     }
@@ -51,11 +51,11 @@ fn element(document: &Document, node: usize) -> Value<'static> {
 }
 
 /// Converts elements to map entries by name, ignoring attributes. Repeated elements become a list.
-pub(super) fn simplified(document: &Document) -> Result<Value<'static>, String> {
+pub(super) fn simplified(document: &XmlDocument) -> Result<Value<'static>, String> {
     Ok(fields(document, ROOT).into())
 }
 
-fn fields(document: &Document, node: usize) -> Map<'static> {
+fn fields(document: &XmlDocument, node: usize) -> Map<'static> {
     let elements = document.node(node).children.iter();
     let elements: Vec<(&str, usize)> = elements
         .filter_map(|child| Some((document.name(*child)?, *child)))
@@ -93,7 +93,7 @@ fn fields(document: &Document, node: usize) -> Map<'static> {
 }
 
 /// The text of an element that has no child elements.
-fn leaf(document: &Document, node: usize) -> String {
+fn leaf(document: &XmlDocument, node: usize) -> String {
     let children = &document.node(node).children;
     if children.iter().any(|child| document.name(*child).is_some()) {
         return String::new();
@@ -101,7 +101,7 @@ fn leaf(document: &Document, node: usize) -> String {
     let texts = children
         .iter()
         .find_map(|child| match &document.node(*child).kind {
-            Kind::Text(text) | Kind::Data(text) => Some(text.clone()),
+            NodeKind::Text(text) | NodeKind::Data(text) => Some(text.clone()),
             _ => None,
         });
     texts.unwrap_or_default()

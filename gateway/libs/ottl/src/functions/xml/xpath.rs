@@ -6,28 +6,28 @@
 
 use std::collections::HashSet;
 
-use super::document::{Document, Kind, ROOT};
+use super::document::{NodeKind, ROOT, XmlDocument};
 
 /// A parsed XPath expression.
 #[derive(Clone, Debug)]
-pub(super) struct XPath(Vec<Route>);
+pub(super) struct XPath(Vec<LocationPath>);
 
 #[derive(Clone, Debug)]
-struct Route {
+struct LocationPath {
     is_absolute: bool,
-    steps: Vec<Step>,
+    steps: Vec<LocationStep>,
 }
 
 #[derive(Clone, Debug)]
-struct Step {
+struct LocationStep {
     /// Whether the step searches all descendants.
     is_deep: bool,
-    test: Test,
-    predicates: Vec<Predicate>,
+    test: NodeTest,
+    predicates: Vec<XPathPredicate>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Test {
+enum NodeTest {
     Name(String),
     AnyElement,
     Attribute(String),
@@ -40,13 +40,13 @@ enum Test {
 }
 
 #[derive(Clone, Debug)]
-enum Predicate {
+enum XPathPredicate {
     Position(usize),
     Last,
-    Exists(Route),
-    Compare(Route, bool, String),
-    Contains(Route, String),
-    StartsWith(Route, String),
+    Exists(LocationPath),
+    Compare(LocationPath, bool, String),
+    Contains(LocationPath, String),
+    StartsWith(LocationPath, String),
     Not(Box<Self>),
     All(Vec<Self>),
     Any(Vec<Self>),
@@ -54,14 +54,14 @@ enum Predicate {
 
 /// A selected node or attribute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Match {
+pub(super) enum XPathMatch {
     Node(usize),
     Attribute(usize, String),
 }
 
-impl Match {
+impl XPathMatch {
     /// The value of an attribute.
-    pub(super) fn text<'d>(&self, document: &'d Document) -> &'d str {
+    pub(super) fn text<'d>(&self, document: &'d XmlDocument) -> &'d str {
         match self {
             Self::Attribute(node, name) => {
                 let mut attributes = document.attributes(*node).iter();
@@ -72,7 +72,7 @@ impl Match {
         }
     }
 
-    fn content(&self, document: &Document) -> String {
+    fn content(&self, document: &XmlDocument) -> String {
         match self {
             Self::Node(node) => document.content(*node),
             attribute => attribute.text(document).to_owned(),
@@ -82,7 +82,7 @@ impl Match {
 
 impl XPath {
     pub(super) fn new(path: &str) -> Result<Self, String> {
-        let mut reader = Reader { path, rest: path };
+        let mut reader = XPathParser { path, rest: path };
         let mut routes = vec![reader.route()?];
         while reader.take("|") {
             routes.push(reader.route()?);
@@ -95,22 +95,22 @@ impl XPath {
     }
 
     /// Returns the selected nodes in document order.
-    pub(super) fn find(&self, document: &Document) -> Vec<Match> {
+    pub(super) fn find(&self, document: &XmlDocument) -> Vec<XPathMatch> {
         let mut seen = HashSet::new();
         let all = self.0.iter().flat_map(|route| route.find(document, ROOT));
         all.filter(|found| seen.insert(found.clone())).collect()
     }
 }
 
-impl Route {
-    fn find(&self, document: &Document, from: usize) -> Vec<Match> {
+impl LocationPath {
+    fn find(&self, document: &XmlDocument, from: usize) -> Vec<XPathMatch> {
         let start = if self.is_absolute { ROOT } else { from };
-        let mut present = vec![Match::Node(start)];
+        let mut present = vec![XPathMatch::Node(start)];
         for step in &self.steps {
             let mut next = Vec::new();
             let mut seen = HashSet::new();
             for found in &present {
-                let Match::Node(node) = found else {
+                let XPathMatch::Node(node) = found else {
                     continue;
                 };
                 let tops = if step.is_deep {
@@ -133,7 +133,7 @@ impl Route {
 }
 
 /// A node and its descendants.
-fn descendants(document: &Document, node: usize) -> Vec<usize> {
+fn descendants(document: &XmlDocument, node: usize) -> Vec<usize> {
     let mut all = Vec::new();
     let mut open = vec![node];
     while let Some(node) = open.pop() {
@@ -143,33 +143,37 @@ fn descendants(document: &Document, node: usize) -> Vec<usize> {
     all
 }
 
-impl Step {
-    fn find(&self, document: &Document, node: usize) -> Vec<Match> {
+impl LocationStep {
+    fn find(&self, document: &XmlDocument, node: usize) -> Vec<XPathMatch> {
         let children = || document.node(node).children.iter().copied();
         let kind = |node: usize| &document.node(node).kind;
-        let attribute = |(name, _): &(String, String)| Match::Attribute(node, name.clone());
-        let mut found: Vec<Match> = match &self.test {
-            Test::Name(name) => {
+        let attribute = |(name, _): &(String, String)| XPathMatch::Attribute(node, name.clone());
+        let mut found: Vec<XPathMatch> = match &self.test {
+            NodeTest::Name(name) => {
                 let named = children().filter(|child| document.name(*child) == Some(name));
-                named.map(Match::Node).collect()
+                named.map(XPathMatch::Node).collect()
             }
-            Test::AnyElement => {
+            NodeTest::AnyElement => {
                 let elements = children().filter(|child| document.name(*child).is_some());
-                elements.map(Match::Node).collect()
+                elements.map(XPathMatch::Node).collect()
             }
-            Test::Text => {
-                let is_text = |child: &usize| matches!(kind(*child), Kind::Text(_) | Kind::Data(_));
-                children().filter(is_text).map(Match::Node).collect()
+            NodeTest::Text => {
+                let is_text =
+                    |child: &usize| matches!(kind(*child), NodeKind::Text(_) | NodeKind::Data(_));
+                children().filter(is_text).map(XPathMatch::Node).collect()
             }
-            Test::Comment => {
-                let is_comment = |child: &usize| matches!(kind(*child), Kind::Comment(_));
-                children().filter(is_comment).map(Match::Node).collect()
+            NodeTest::Comment => {
+                let is_comment = |child: &usize| matches!(kind(*child), NodeKind::Comment(_));
+                children()
+                    .filter(is_comment)
+                    .map(XPathMatch::Node)
+                    .collect()
             }
-            Test::AnyNode => children().map(Match::Node).collect(),
-            Test::Own => vec![Match::Node(node)],
-            Test::Parent => vec![Match::Node(document.node(node).parent)],
-            Test::AnyAttribute => document.attributes(node).iter().map(attribute).collect(),
-            Test::Attribute(name) => {
+            NodeTest::AnyNode => children().map(XPathMatch::Node).collect(),
+            NodeTest::Own => vec![XPathMatch::Node(node)],
+            NodeTest::Parent => vec![XPathMatch::Node(document.node(node).parent)],
+            NodeTest::AnyAttribute => document.attributes(node).iter().map(attribute).collect(),
+            NodeTest::Attribute(name) => {
                 let attributes = document.attributes(node).iter();
                 attributes
                     .filter(|(found, _)| found == name)
@@ -189,10 +193,16 @@ impl Step {
     }
 }
 
-impl Predicate {
-    fn matches(&self, document: &Document, found: &Match, position: usize, count: usize) -> bool {
-        let texts = |route: &Route| match found {
-            Match::Node(node) => {
+impl XPathPredicate {
+    fn matches(
+        &self,
+        document: &XmlDocument,
+        found: &XPathMatch,
+        position: usize,
+        count: usize,
+    ) -> bool {
+        let texts = |route: &LocationPath| match found {
+            XPathMatch::Node(node) => {
                 let found = route.find(document, *node).into_iter();
                 found.map(|found| found.content(document)).collect()
             }
@@ -217,12 +227,12 @@ impl Predicate {
     }
 }
 
-struct Reader<'p> {
+struct XPathParser<'p> {
     path: &'p str,
     rest: &'p str,
 }
 
-impl<'p> Reader<'p> {
+impl<'p> XPathParser<'p> {
     fn error(&self) -> String {
         let at = self.path.len() - self.rest.len() + 1;
         format!("invalid xpath {:?} at character {at}", self.path)
@@ -256,55 +266,55 @@ impl<'p> Reader<'p> {
         name
     }
 
-    fn route(&mut self) -> Result<Route, String> {
+    fn route(&mut self) -> Result<LocationPath, String> {
         let mut is_deep = self.take("//");
         let is_absolute = is_deep || self.take("/");
         let mut steps = Vec::new();
         let ends = |rest: &str| rest.trim_start().is_empty() || rest.trim_start().starts_with('|');
         if is_absolute && !is_deep && ends(self.rest) {
-            return Ok(Route { is_absolute, steps });
+            return Ok(LocationPath { is_absolute, steps });
         }
         loop {
             steps.push(self.step(is_deep)?);
             is_deep = self.take("//");
             if !is_deep && !self.take("/") {
-                return Ok(Route { is_absolute, steps });
+                return Ok(LocationPath { is_absolute, steps });
             }
         }
     }
 
-    fn step(&mut self, is_deep: bool) -> Result<Step, String> {
+    fn step(&mut self, is_deep: bool) -> Result<LocationStep, String> {
         let test = if self.take("@") {
             if self.take("*") {
-                Test::AnyAttribute
+                NodeTest::AnyAttribute
             } else {
                 match self.name() {
                     "" => return Err(self.error()),
-                    name => Test::Attribute(name.to_owned()),
+                    name => NodeTest::Attribute(name.to_owned()),
                 }
             }
         } else if self.take("*") {
-            Test::AnyElement
+            NodeTest::AnyElement
         } else if self.take("..") {
-            Test::Parent
+            NodeTest::Parent
         } else if self.take(".") {
-            Test::Own
+            NodeTest::Own
         } else {
             match self.name() {
                 "" => return Err(self.error()),
                 name if name.contains("::") => return Err(self.error()),
                 name if self.rest.starts_with('(') => {
                     let test = match name {
-                        "text" => Test::Text,
-                        "node" => Test::AnyNode,
-                        "comment" => Test::Comment,
+                        "text" => NodeTest::Text,
+                        "node" => NodeTest::AnyNode,
+                        "comment" => NodeTest::Comment,
                         _ => return Err(self.error()),
                     };
                     self.expect("(")?;
                     self.expect(")")?;
                     test
                 }
-                name => Test::Name(name.to_owned()),
+                name => NodeTest::Name(name.to_owned()),
             }
         };
         let mut predicates = Vec::new();
@@ -312,7 +322,7 @@ impl<'p> Reader<'p> {
             predicates.push(self.any()?);
             self.expect("]")?;
         }
-        Ok(Step {
+        Ok(LocationStep {
             is_deep,
             test,
             predicates,
@@ -331,32 +341,32 @@ impl<'p> Reader<'p> {
         }
     }
 
-    fn any(&mut self) -> Result<Predicate, String> {
+    fn any(&mut self) -> Result<XPathPredicate, String> {
         let mut parts = vec![self.all()?];
         while self.take_word("or") {
             parts.push(self.all()?);
         }
         Ok(match parts.len() {
             1 => parts.remove(0),
-            _ => Predicate::Any(parts),
+            _ => XPathPredicate::Any(parts),
         })
     }
 
-    fn all(&mut self) -> Result<Predicate, String> {
+    fn all(&mut self) -> Result<XPathPredicate, String> {
         let mut parts = vec![self.predicate()?];
         while self.take_word("and") {
             parts.push(self.predicate()?);
         }
         Ok(match parts.len() {
             1 => parts.remove(0),
-            _ => Predicate::All(parts),
+            _ => XPathPredicate::All(parts),
         })
     }
 
-    fn predicate(&mut self) -> Result<Predicate, String> {
+    fn predicate(&mut self) -> Result<XPathPredicate, String> {
         self.rest = self.rest.trim_start();
         if self.take("last()") {
-            return Ok(Predicate::Last);
+            return Ok(XPathPredicate::Last);
         }
         if self.take("position()") {
             self.expect("=")?;
@@ -365,12 +375,12 @@ impl<'p> Reader<'p> {
         if digits > 0 {
             let position = self.rest[..digits].parse().map_err(|_| self.error())?;
             self.rest = &self.rest[digits..];
-            return Ok(Predicate::Position(position));
+            return Ok(XPathPredicate::Position(position));
         }
         if self.take("not(") {
             let inner = self.any()?;
             self.expect(")")?;
-            return Ok(Predicate::Not(Box::new(inner)));
+            return Ok(XPathPredicate::Not(Box::new(inner)));
         }
         let is_contains = self.take("contains(");
         if is_contains || self.take("starts-with(") {
@@ -379,9 +389,9 @@ impl<'p> Reader<'p> {
             let text = self.literal()?;
             self.expect(")")?;
             return Ok(if is_contains {
-                Predicate::Contains(route, text)
+                XPathPredicate::Contains(route, text)
             } else {
-                Predicate::StartsWith(route, text)
+                XPathPredicate::StartsWith(route, text)
             });
         }
         if self.take("(") {
@@ -391,12 +401,12 @@ impl<'p> Reader<'p> {
         }
         let route = self.route()?;
         if self.take("!=") {
-            return Ok(Predicate::Compare(route, false, self.literal()?));
+            return Ok(XPathPredicate::Compare(route, false, self.literal()?));
         }
         if self.take("=") {
-            Ok(Predicate::Compare(route, true, self.literal()?))
+            Ok(XPathPredicate::Compare(route, true, self.literal()?))
         } else {
-            Ok(Predicate::Exists(route))
+            Ok(XPathPredicate::Exists(route))
         }
     }
 
@@ -423,7 +433,7 @@ mod tests {
     #[test]
     fn paths_select_nodes() {
         let text = r#"<a><b id="1">x</b><b id="2" k="v">y<c/></b><d>z</d></a>"#;
-        let document = Document::new(text).unwrap();
+        let document = XmlDocument::new(text).unwrap();
         for (path, expected) in [
             ("/a/b", "x,y"),
             ("//b[2]", "y"),

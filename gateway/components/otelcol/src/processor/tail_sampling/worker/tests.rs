@@ -33,12 +33,12 @@ const ERRORS: &str = "policy {
 
 /// Counts the received spans per trace.
 #[derive(Default)]
-struct Output {
+struct CountingOutput {
     is_full: AtomicBool,
     spans: Mutex<BTreeMap<u64, u64>>,
 }
 
-impl Consumer for Output {
+impl Consumer for CountingOutput {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             if self.is_full.load(Ordering::Relaxed) {
@@ -60,7 +60,7 @@ impl Consumer for Output {
 struct Fixture {
     services: Services,
     component: Arc<Component>,
-    output: Arc<Output>,
+    output: Arc<CountingOutput>,
     stop: CancellationToken,
     running: JoinHandle<Result<(), ComponentError>>,
     /// A blocking task stops the paused clock from auto-advancing.
@@ -72,7 +72,7 @@ impl Fixture {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
         let ctx = ComponentContext::alone("otelcol.processor.tail_sampling.x", services.clone());
-        let output = Arc::new(Output::default());
+        let output = Arc::new(CountingOutput::default());
         let arguments = decode(&format!("{blocks}\noutput {{ }}")).unwrap();
         let component = Component::new(&arguments, ctx, output.clone()).unwrap();
         let (component, stop) = (Arc::new(component), CancellationToken::new());

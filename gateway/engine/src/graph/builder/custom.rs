@@ -7,15 +7,16 @@ use syntax::{
     stdlib::Library,
 };
 
-use super::{DEPTH_MAX, Draft};
+use super::{DEPTH_MAX, GraphBuilder};
 use crate::graph::{
     module::{
-        Catalogue, CatalogueLookup, Declare, Given, Located, ModuleScope, ScopeKind, join, local,
+        Catalogue, CatalogueLookup, DeclareBlock, InstanceArguments, LocatedBlock, ModuleScope,
+        ScopeKind, join, local,
     },
-    plan::{Kind, PlannedNode, undefined},
+    plan::{BlockKind, PlannedNode, undefined},
 };
 
-impl Draft<'_> {
+impl GraphBuilder<'_> {
     /// Evaluates an instance, its body and its exports.
     pub(super) fn instance(
         &mut self,
@@ -26,7 +27,7 @@ impl Draft<'_> {
         let scope = self.scope(&node);
         let (body, library) = (&node.block.body, &self.rules.library);
         let values = node.attributes(body, &scope, library, &mut self.diagnostics);
-        let at = Located {
+        let at = LocatedBlock {
             source: node.source.clone(),
             block: node.block.clone(),
         };
@@ -44,7 +45,7 @@ impl Draft<'_> {
             )));
         }
         self.report_unknown(&node, declare);
-        let given = Given {
+        let given = InstanceArguments {
             at,
             variables: node.variables.clone(),
             references: node.references.clone(),
@@ -67,12 +68,12 @@ impl Draft<'_> {
             .map(|label| join(&node.id, &format!("export.{label}")))
             .collect();
         let value = exports_of(&exports, |id| self.exports.get(id).cloned());
-        node.kind = Kind::Instance(exports);
+        node.kind = BlockKind::Instance(exports);
         self.offer(node, value);
     }
 
     /// Reports attributes that are not declared as arguments.
-    fn report_unknown(&mut self, node: &PlannedNode, declare: &Declare) {
+    fn report_unknown(&mut self, node: &PlannedNode, declare: &DeclareBlock) {
         let known: Vec<&str> = declare.labels("argument").collect();
         for attribute in node.block.body.attributes() {
             let name = attribute.name.text.as_str();

@@ -2,15 +2,15 @@
 
 use syntax::{Decoder, Diagnostics, Evaluator, Scope, Value, stdlib::Library};
 
-use super::Draft;
+use super::GraphBuilder;
 use crate::graph::{
-    module::{Given, ModuleScope},
-    plan::{Kind, PlannedNode},
+    module::{InstanceArguments, ModuleScope},
+    plan::{BlockKind, PlannedNode},
 };
 
 /// An `argument` block.
 #[derive(syntax::Arguments)]
-pub(super) struct Argument {
+pub(super) struct ArgumentBlock {
     /// Whether the argument may be omitted.
     #[attr(default = false)]
     optional: bool,
@@ -24,18 +24,18 @@ pub(super) struct Argument {
 
 /// An `export` block.
 #[derive(syntax::Arguments)]
-pub(super) struct Export {
+pub(super) struct ExportBlock {
     /// The value to export.
     #[attr]
     value: Value,
 }
 
-impl Draft<'_> {
+impl GraphBuilder<'_> {
     /// Binds an argument to the value from the instance, or to its default.
     pub(super) fn argument(&mut self, node: PlannedNode, space: &ModuleScope<'_>) {
         let scope = self.scope(&node);
         let library = &self.rules.library;
-        let argument = decode::<Argument>(&node, &scope, library, &mut self.diagnostics);
+        let argument = decode::<ArgumentBlock>(&node, &scope, library, &mut self.diagnostics);
         let value = match (&space.values, argument) {
             (Some(values), argument) => match (values.get(node.label()), argument) {
                 (Some(value), _) => value.clone(),
@@ -62,7 +62,7 @@ impl Draft<'_> {
         self.offer(node, value.unwrap_or(Value::Unknown));
     }
 
-    fn missing(&mut self, node: &PlannedNode, given: &Given, comment: &str) {
+    fn missing(&mut self, node: &PlannedNode, given: &InstanceArguments, comment: &str) {
         let (name, block) = (node.label(), &given.at.block);
         let line = node.source.line_of(node.block.span.start);
         let (of, file) = (block.name.dotted(), node.source.name());
@@ -84,7 +84,7 @@ impl PlannedNode {
         library: &Library,
         diagnostics: &mut Diagnostics,
     ) -> Option<Value> {
-        decode::<Export>(self, scope, library, diagnostics).map(|export| export.value)
+        decode::<ExportBlock>(self, scope, library, diagnostics).map(|export| export.value)
     }
 
     /// Re-evaluates an argument: the instance's attribute in the instance's scope, or the default.
@@ -96,7 +96,7 @@ impl PlannedNode {
         library: &Library,
         diagnostics: &mut Diagnostics,
     ) -> Option<Value> {
-        if let Kind::Argument(Some(given)) = &self.kind {
+        if let BlockKind::Argument(Some(given)) = &self.kind {
             let mut attributes = given.at.block.body.attributes();
             let given_here = attributes.find(|attribute| attribute.name.text == self.label());
             if let Some(attribute) = given_here {
@@ -110,7 +110,7 @@ impl PlannedNode {
                 };
             }
         }
-        let argument = decode::<Argument>(self, inside, library, diagnostics)?;
+        let argument = decode::<ArgumentBlock>(self, inside, library, diagnostics)?;
         Some(argument.default.unwrap_or_default())
     }
 }

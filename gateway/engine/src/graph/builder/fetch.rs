@@ -7,12 +7,12 @@ use std::{collections::HashMap, sync::Arc};
 
 use syntax::Value;
 
-use super::{Draft, Live, Prepared};
+use super::{GraphBuilder, PreparedNode, RuntimeEnvironment};
 use crate::graph::{
     ComponentError,
-    definition::{Arguments, Instance, Open, Opened},
-    node::{ComponentSlot, Node, Work},
-    plan::{Kind, PlannedNode},
+    definition::{Arguments, ComponentInstance, Open, Opened},
+    node::{ComponentSlot, GraphNode, NodeRuntime},
+    plan::{BlockKind, PlannedNode},
 };
 
 /// A fetch that must complete before the graph can be built.
@@ -29,7 +29,7 @@ pub(in crate::graph) struct Fetched {
     place: ComponentSlot,
     number: u64,
     arguments: Box<dyn Arguments>,
-    result: Result<Arc<dyn Instance>, ComponentError>,
+    result: Result<Arc<dyn ComponentInstance>, ComponentError>,
 }
 
 /// Fetch results by component ID.
@@ -47,12 +47,12 @@ impl PendingFetch {
     }
 }
 
-impl Draft<'_> {
+impl GraphBuilder<'_> {
     /// Returns a new component's exports if they have been fetched, and otherwise records the
     /// fetch.
     pub(super) fn fetched(
         &mut self,
-        live: Live<'_>,
+        live: RuntimeEnvironment<'_>,
         node: PlannedNode,
         open: Open,
         arguments: Box<dyn Arguments>,
@@ -90,22 +90,22 @@ impl Draft<'_> {
             }
         };
         let exports = instance.exports();
-        let work = Work {
+        let work = NodeRuntime {
             arguments,
             instance,
             number: fetched.number,
             port: fetched.place.port.clone(),
             task: None,
         };
-        let node = Node::working(node, work, exports.clone(), fetched.place.health.clone());
-        self.prepared.push(Prepared::New(Box::new(node)));
+        let node = GraphNode::working(node, work, exports.clone(), fetched.place.health.clone());
+        self.prepared.push(PreparedNode::New(Box::new(node)));
         Some(exports)
     }
 
     /// Reports a failed fetch.
     pub(super) fn report_fetch_error(&mut self, node: &PlannedNode, error: &ComponentError) {
         let verb = match node.kind {
-            Kind::Import(_) => "import",
+            BlockKind::Import(_) => "import",
             _ => "fetch",
         };
         let message = format!("failed to {verb} {}: {error}", node.block.id());

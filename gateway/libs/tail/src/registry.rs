@@ -17,16 +17,16 @@ const SEEN_NANOSECONDS: u64 = 3_600_000_000_000;
 
 /// The registry of files shared by a group of tailers.
 #[derive(Debug, Default)]
-pub struct FileRegistry(Mutex<State>);
+pub struct FileRegistry(Mutex<RegistryState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct RegistryState {
     /// The tailed paths.
     logs: HashMap<PathBuf, TailedPath>,
     /// When each unread file was first seen.
     seen: HashMap<u64, u64>,
-    /// By [`crate::Stat::id`].
-    files: HashMap<u64, File>,
+    /// By [`crate::FileStat::id`].
+    files: HashMap<u64, TrackedFile>,
     /// Positions by [`ReadPosition::text_key`], for recognizing copies and compressed versions, which have
     /// other IDs.
     texts: HashMap<u64, Vec<ReadPosition>>,
@@ -45,7 +45,7 @@ struct TailedPath {
 }
 
 #[derive(Debug, Default)]
-struct File {
+struct TrackedFile {
     /// How far the file was read.
     place: Option<ReadPosition>,
     /// The path of the tailer that reads it.
@@ -63,7 +63,7 @@ impl FileRegistry {
         known
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, RegistryState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -117,7 +117,7 @@ impl FileRegistry {
 
     /// Records that a tailer starts reading a file.
     pub(crate) fn enter(&self, id: u64, log: &Arc<Path>) {
-        let file = File {
+        let file = TrackedFile {
             place: None,
             reader: Some(log.clone()),
         };
@@ -139,7 +139,7 @@ impl FileRegistry {
     }
 
     /// Returns the positions with this [`ReadPosition::text_key`].
-    pub(crate) fn texts(&self, key: u64) -> Vec<ReadPosition> {
+    pub(crate) fn read_positions(&self, key: u64) -> Vec<ReadPosition> {
         let state = self.lock();
         state.texts.get(&key).cloned().unwrap_or_default()
     }
@@ -181,7 +181,7 @@ impl FileRegistry {
     }
 }
 
-impl State {
+impl RegistryState {
     /// Indexes a position by its contents.
     fn remember_text(&mut self, place: ReadPosition) {
         if place.offset == 0 || place.text == 0 {
@@ -230,7 +230,7 @@ impl State {
         if times.len() > LEFT_MAX {
             times.sort_unstable_by(|one, other| other.cmp(one));
             let oldest = times[LEFT_MAX];
-            let is_young = |file: &File| file.place.is_some_and(|place| place.time > oldest);
+            let is_young = |file: &TrackedFile| file.place.is_some_and(|place| place.time > oldest);
             self.files
                 .retain(|_, file| file.reader.is_some() || is_young(file));
         }

@@ -8,9 +8,9 @@ use syntax::{
     ast::Block, stdlib::Library,
 };
 
-use super::{DEPTH_MAX, Draft};
+use super::{DEPTH_MAX, GraphBuilder};
 use crate::graph::{
-    module::{Catalogue, Located, ModuleScope, Names, ScopeKind, blocks, join},
+    module::{Catalogue, LocatedBlock, ModuleScope, Names, ScopeKind, blocks, join},
     plan::{PlannedNode, split_template},
 };
 
@@ -35,9 +35,9 @@ pub(super) struct Arguments {
 }
 
 /// A template that is about to be instantiated.
-struct Template<'t> {
+struct ForeachTemplate<'t> {
     node: &'t PlannedNode,
-    blocks: Vec<Located>,
+    blocks: Vec<LocatedBlock>,
     names: &'t Names,
     catalogue: &'t Catalogue<'t>,
     /// The enclosing scope.
@@ -46,7 +46,7 @@ struct Template<'t> {
     measured: bool,
 }
 
-impl Draft<'_> {
+impl GraphBuilder<'_> {
     /// Evaluates the collection and instantiates the template for each item.
     pub(super) fn foreach(
         &mut self,
@@ -77,7 +77,7 @@ impl Draft<'_> {
             (None, _) => return,
         };
         let body = template.body.clone();
-        let template = Template {
+        let template = ForeachTemplate {
             node: &node,
             blocks: blocks(&node.source, body, &mut self.diagnostics),
             names,
@@ -116,8 +116,8 @@ impl Draft<'_> {
         }
     }
 
-    fn item(&mut self, template: &Template<'_>, id: &str, item: Value) {
-        let Template { node, outer, .. } = template;
+    fn item(&mut self, template: &ForeachTemplate<'_>, id: &str, item: Value) {
+        let ForeachTemplate { node, outer, .. } = template;
         let mut variables = node.variables.clone();
         variables.insert(template.variable.clone(), item);
         let inside = ModuleScope {

@@ -6,22 +6,22 @@ use std::{any::Any, future::Future, pin::Pin, sync::Arc};
 use syntax::{Diagnostics, Object, Span, Value};
 use tokio_util::sync::CancellationToken;
 
-use super::{Draft, Live, Prepared};
+use super::{GraphBuilder, PreparedNode, RuntimeEnvironment};
 use crate::{
     batch::Consumer,
     graph::{
-        ComponentContext, ComponentError, Definition, Part,
-        definition::{Arguments, Instance},
-        node::{ComponentSlot, Node, Work},
+        ComponentContext, ComponentError, Definition, TestRole,
+        definition::{Arguments, ComponentInstance},
+        node::{ComponentSlot, GraphNode, NodeRuntime},
         plan::PlannedNode,
     },
 };
 
-impl Live<'_> {
+impl RuntimeEnvironment<'_> {
     /// Whether a component of this type may fetch its exports.
     pub(super) fn may_fetch(&self, name: &str) -> bool {
         let test_mode = self.test_mode;
-        test_mode.is_none_or(|it| (it.part)(name) != Part::Stands)
+        test_mode.is_none_or(|it| (it.part)(name) != TestRole::Stands)
     }
 
     /// Whether a component of this type may fail to build because a file is missing.
@@ -32,14 +32,14 @@ impl Live<'_> {
         files: &[(Span, String)],
     ) -> bool {
         let test_mode = self.test_mode;
-        test_mode.is_some_and(|it| (it.part)(name) != Part::Runs)
+        test_mode.is_some_and(|it| (it.part)(name) != TestRole::Runs)
             && node.lacks_files(files, &mut Diagnostics::default())
     }
 }
 
-impl Draft<'_> {
+impl GraphBuilder<'_> {
     /// Uses the exports from the test for a component that may not fetch them.
-    pub(super) fn given(&mut self, live: Live<'_>, node: PlannedNode) {
+    pub(super) fn given(&mut self, live: RuntimeEnvironment<'_>, node: PlannedNode) {
         let given = live.test_mode.and_then(|it| it.exports.get(&*node.id));
         match given.cloned() {
             Some(exports) => self.offer(node, Value::Object(exports)),
@@ -56,14 +56,14 @@ impl Draft<'_> {
     /// them.
     pub(super) fn substitute(
         &mut self,
-        live: Live<'_>,
+        live: RuntimeEnvironment<'_>,
         node: PlannedNode,
         definition: &'static Definition,
     ) {
         let Some(test_mode) = live.test_mode else {
             return;
         };
-        if (test_mode.part)(definition.name) == Part::Runs {
+        if (test_mode.part)(definition.name) == TestRole::Runs {
             if !self.diagnostics.has_errors() {
                 let message = "this depends on a value that tests do not fetch; specify that component's \
                      exports in the test";
@@ -81,15 +81,15 @@ impl Draft<'_> {
         let exports = Value::Object(exports.collect::<Object>());
         let exports = test_mode.exports(&node.id, exports);
         self.exports.insert(node.id.clone(), exports.clone());
-        let work = Work {
+        let work = NodeRuntime {
             arguments: Box::new(Placeholder),
             instance: Arc::new(Placeholder),
             number: 0,
             port: place.port,
             task: None,
         };
-        let node = Node::working(node, work, exports, place.health);
-        self.prepared.push(Prepared::New(Box::new(node)));
+        let node = GraphNode::working(node, work, exports, place.health);
+        self.prepared.push(PreparedNode::New(Box::new(node)));
     }
 }
 
@@ -101,11 +101,11 @@ impl Arguments for Placeholder {
         false
     }
 
-    fn build(&self, _: ComponentContext) -> Result<Arc<dyn Instance>, ComponentError> {
+    fn build(&self, _: ComponentContext) -> Result<Arc<dyn ComponentInstance>, ComponentError> {
         Ok(Arc::new(Self))
     }
 
-    fn late(&self, _: ComponentContext) -> Arc<dyn Instance> {
+    fn late(&self, _: ComponentContext) -> Arc<dyn ComponentInstance> {
         Arc::new(Self)
     }
 
@@ -114,7 +114,7 @@ impl Arguments for Placeholder {
     }
 }
 
-impl Instance for Placeholder {
+impl ComponentInstance for Placeholder {
     fn exports(&self) -> Value {
         Value::Unknown
     }

@@ -2,21 +2,21 @@
 
 use syntax::{Diagnostics, Span, Value};
 
-use super::{Draft, Live, Prepared};
+use super::{GraphBuilder, PreparedNode, RuntimeEnvironment};
 use crate::graph::{
     Definition,
     definition::Arguments,
-    node::{ComponentSlot, Evaluated, Node, Work},
+    node::{ComponentSlot, EvaluatedBlock, GraphNode, NodeRuntime},
     plan::PlannedNode,
 };
 
-impl Draft<'_> {
+impl GraphBuilder<'_> {
     /// Evaluates a component. Keeps the running instance if its arguments are unchanged, and
     /// otherwise builds a new one.
     pub(super) fn component(&mut self, node: PlannedNode, definition: &'static Definition) {
         let scope = self.scope(&node);
         let library = &self.rules.library;
-        let Evaluated { arguments, files } =
+        let EvaluatedBlock { arguments, files } =
             node.evaluate(definition, &scope, library, &mut self.diagnostics);
         let Some(live) = self.live else {
             return self.validate_component(node, definition, arguments.as_deref(), &files);
@@ -28,7 +28,7 @@ impl Draft<'_> {
         if let Some(present) = present.filter(|present| present.would_be(&node, &*arguments)) {
             let exports = present.exports.clone();
             self.exports.insert(node.id.clone(), exports);
-            return self.prepared.push(Prepared::Kept(node, None));
+            return self.prepared.push(PreparedNode::Kept(node, None));
         }
         if !live.may_fetch(definition.name) && definition.open.is_some() {
             return self.given(live, node);
@@ -44,15 +44,15 @@ impl Draft<'_> {
         {
             self.exports.insert(node.id.clone(), ready.exports.clone());
             ready.planned = node;
-            return self.prepared.push(Prepared::New(ready));
+            return self.prepared.push(PreparedNode::New(ready));
         }
         let place = present.and_then(|present| ComponentSlot::of(present, &node));
         let place = place.unwrap_or_else(|| ComponentSlot::new(&node, live.services));
-        let Live { publisher, .. } = live;
+        let RuntimeEnvironment { publisher, .. } = live;
         let ctx = place.ctx(&node, live.services, publisher);
         let number = ctx.publisher.instance();
         // Never replace a working instance with a placeholder.
-        let may_wait = definition.is_patient && present.is_none_or(Node::is_late);
+        let may_wait = definition.is_patient && present.is_none_or(GraphNode::is_late);
         let instance = match node.build(&*arguments, ctx.clone()) {
             Ok(instance) => instance,
             Err(_) if live.may_lack(definition.name, &node, &files) => {
@@ -68,15 +68,15 @@ impl Draft<'_> {
             exports = test_mode.exports(&node.id, exports);
         }
         self.exports.insert(node.id.clone(), exports.clone());
-        let work = Work {
+        let work = NodeRuntime {
             arguments,
             instance,
             number,
             port: place.port,
             task: None,
         };
-        let node = Node::working(node, work, exports, place.health);
-        self.prepared.push(Prepared::New(Box::new(node)));
+        let node = GraphNode::working(node, work, exports, place.health);
+        self.prepared.push(PreparedNode::New(Box::new(node)));
     }
 
     /// Builds a component for validation and drops it. If it needs a file that is missing on this

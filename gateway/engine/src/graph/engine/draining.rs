@@ -17,7 +17,7 @@ use tokio_util::{
 use super::Nodes;
 use crate::{
     batch::{QueueKey, component_of},
-    graph::node::Node,
+    graph::node::GraphNode,
     services::Services,
 };
 
@@ -29,12 +29,12 @@ const STAY_MAX: Duration = Duration::from_secs(60 * 60);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// A component's turn to stop, which comes after all components that reference it.
-pub(super) struct Turn {
+pub(super) struct StopPermit {
     users: Vec<CancellationToken>,
     _stopped: DropGuard,
 }
 
-impl Turn {
+impl StopPermit {
     /// Waits for the turn. The components that it references wait until this is dropped.
     pub(super) async fn come(&self) {
         for user in &self.users {
@@ -44,7 +44,7 @@ impl Turn {
 }
 
 /// Pairs each node with its turn. Independent nodes stop concurrently.
-pub(super) fn in_turn(nodes: Nodes) -> Vec<(Arc<str>, Node, Turn)> {
+pub(super) fn in_turn(nodes: Nodes) -> Vec<(Arc<str>, GraphNode, StopPermit)> {
     let stopped: HashMap<Arc<str>, CancellationToken> = nodes
         .keys()
         .map(|id| (id.clone(), CancellationToken::new()))
@@ -57,7 +57,7 @@ pub(super) fn in_turn(nodes: Nodes) -> Vec<(Arc<str>, Node, Turn)> {
         }
     }
     let turns = nodes.into_iter().map(|(id, node)| {
-        let turn = Turn {
+        let turn = StopPermit {
             users: users.remove(&id).unwrap_or_default(),
             _stopped: stopped[&id].clone().drop_guard(),
         };
@@ -67,7 +67,7 @@ pub(super) fn in_turn(nodes: Nodes) -> Vec<(Arc<str>, Node, Turn)> {
 }
 
 /// The destinations of a component that have pending data in the WAL.
-pub(super) fn owed(services: &Services, component: &str) -> Vec<(String, u64)> {
+pub(super) fn pending_queues(services: &Services, component: &str) -> Vec<(String, u64)> {
     let queues = services.opened_log().map(wal::Wal::queues);
     let pending = queues.iter().flatten().filter(|queue| queue.items > 0);
     let deliverable = pending.filter_map(|queue| {
@@ -80,21 +80,21 @@ pub(super) fn owed(services: &Services, component: &str) -> Vec<(String, u64)> {
 }
 
 /// A removed component, or `None` once it has stopped.
-type Place = Arc<Mutex<Option<Node>>>;
+type Place = Arc<Mutex<Option<GraphNode>>>;
 
-fn lock(place: &Place) -> MutexGuard<'_, Option<Node>> {
+fn lock(place: &Place) -> MutexGuard<'_, Option<GraphNode>> {
     place.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The removed components that are still draining.
 #[derive(Debug, Default)]
-pub(super) struct Leaving {
+pub(super) struct DrainingComponents {
     places: HashMap<Arc<str>, Place>,
     /// Cancelled when draining must end.
     pub(super) hurry: CancellationToken,
 }
 
-impl Leaving {
+impl DrainingComponents {
     /// Drains and then stops these nodes, allowing each `stop_deadline` to stop.
     pub(super) fn dismiss(
         &mut self,
@@ -121,7 +121,7 @@ impl Leaving {
     }
 
     /// Returns a draining component that has been added to the configuration again.
-    pub(super) fn take_back(&mut self, id: &str) -> Option<Node> {
+    pub(super) fn take_back(&mut self, id: &str) -> Option<GraphNode> {
         let place = self.places.remove(id)?;
         lock(&place).take()
     }
@@ -143,7 +143,7 @@ async fn stay(services: &Services, id: &str, place: &Place, hurry: &Cancellation
         }
     };
     // Requests in flight may still reach it.
-    if lock(place).as_ref().is_some_and(Node::takes_data) {
+    if lock(place).as_ref().is_some_and(GraphNode::takes_data) {
         pause().await;
     }
     if let Some(node) = &*lock(place) {
@@ -152,8 +152,8 @@ async fn stay(services: &Services, id: &str, place: &Place, hurry: &Cancellation
     let latest = Instant::now() + STAY_MAX;
     let mut is_told = false;
     // The order of the checks matters: a batch in flight becomes pending only when it is committed.
-    let is_in_use = || lock(place).as_ref().is_some_and(Node::is_in_use);
-    while (is_in_use() || !owed(services, id).is_empty()) && lock(place).is_some() {
+    let is_in_use = || lock(place).as_ref().is_some_and(GraphNode::is_in_use);
+    while (is_in_use() || !pending_queues(services, id).is_empty()) && lock(place).is_some() {
         if hurry.is_cancelled() || Instant::now() > latest {
             return;
         }

@@ -20,11 +20,11 @@ pub(super) use fetch::{FetchedById, PendingFetch};
 
 use super::{
     engine::Nodes,
-    export::Publisher,
-    meters::Meters,
-    module::{Catalogue, Located, ModuleScope, ScopeKind, blocks},
-    node::Node,
-    plan::{Kind, Plan, PlannedNode, Rules},
+    export::ExportPublisher,
+    metrics::EngineMetrics,
+    module::{Catalogue, LocatedBlock, ModuleScope, ScopeKind, blocks},
+    node::GraphNode,
+    plan::{BlockKind, PlanSettings, PlannedNode, ScopePlan},
     scope::NodeScope,
     test_mode::TestMode,
 };
@@ -41,15 +41,15 @@ const DEPTH_MAX: usize = 32;
 const MODULE_PATH: &str = "module_path";
 
 /// A graph under construction.
-pub(super) struct Draft<'a> {
-    rules: &'a Rules,
-    live: Option<Live<'a>>,
+pub(super) struct GraphBuilder<'a> {
+    rules: &'a PlanSettings,
+    live: Option<RuntimeEnvironment<'a>>,
     /// The services for components that are built only for validation.
     validation: Option<ValidationServices>,
     pub(super) diagnostics: Diagnostics,
     /// Each node's exports by ID. A node that failed is unknown, which suppresses follow-up errors.
     exports: HashMap<Arc<str>, Value>,
-    pub(super) prepared: Vec<Prepared>,
+    pub(super) prepared: Vec<PreparedNode>,
     /// Nodes built in an earlier pass, while fetches were outstanding.
     pub(super) ready: Ready,
     /// The fetches that must complete before the graph can be built.
@@ -64,11 +64,11 @@ pub(super) struct Draft<'a> {
 
 /// The environment of a graph that will run.
 #[derive(Clone, Copy)]
-pub(super) struct Live<'a> {
+pub(super) struct RuntimeEnvironment<'a> {
     pub(super) running: &'a Nodes,
     pub(super) services: &'a Services,
-    pub(super) publisher: &'a Publisher,
-    pub(super) meters: &'a Meters,
+    pub(super) publisher: &'a ExportPublisher,
+    pub(super) meters: &'a EngineMetrics,
     pub(super) fetched: &'a FetchedById,
     /// The import whose new content is being applied.
     pub(super) waiting: Option<&'a Arc<str>>,
@@ -78,14 +78,14 @@ pub(super) struct Live<'a> {
 /// Services for components that are built but never run.
 struct ValidationServices {
     services: Services,
-    publisher: Publisher,
+    publisher: ExportPublisher,
 }
 
 impl ValidationServices {
     fn new() -> Self {
         // Components that do not run reserve no memory and write no logs.
         let services = Services::new(MemoryBudget::new(0), Logs::unstarted());
-        let (publisher, _) = Publisher::new(Arc::default());
+        let (publisher, _) = ExportPublisher::new(Arc::default());
         Self {
             services,
             publisher,
@@ -94,21 +94,21 @@ impl ValidationServices {
 }
 
 /// New nodes by ID.
-pub(super) type Ready = HashMap<Arc<str>, Box<Node>>;
+pub(super) type Ready = HashMap<Arc<str>, Box<GraphNode>>;
 
 /// A node of the graph that is about to run.
-pub(super) enum Prepared {
+pub(super) enum PreparedNode {
     /// Unchanged, although its block may have moved and an import may have new content.
     Kept(PlannedNode, Option<Value>),
     /// New, or with new arguments.
-    New(Box<Node>),
+    New(Box<GraphNode>),
     /// A value without a running component.
     Value(PlannedNode, Value),
 }
 
-impl Prepared {
+impl PreparedNode {
     /// The node, if it is new.
-    pub(super) fn into_new(self) -> Option<Box<Node>> {
+    pub(super) fn into_new(self) -> Option<Box<GraphNode>> {
         match self {
             Self::New(node) => Some(node),
             Self::Kept(..) | Self::Value(..) => None,
@@ -116,8 +116,8 @@ impl Prepared {
     }
 }
 
-impl<'a> Draft<'a> {
-    pub(super) fn new(rules: &'a Rules, live: Option<Live<'a>>) -> Self {
+impl<'a> GraphBuilder<'a> {
+    pub(super) fn new(rules: &'a PlanSettings, live: Option<RuntimeEnvironment<'a>>) -> Self {
         Self {
             rules,
             validation: live.is_none().then(ValidationServices::new),
@@ -163,28 +163,31 @@ impl<'a> Draft<'a> {
     }
 
     /// Evaluates a scope recursively, and returns its custom components.
-    fn space<'s>(&mut self, space: &ModuleScope<'s>, blocks: &[Located]) -> Catalogue<'s> {
-        let Plan {
+    fn space<'s>(&mut self, space: &ModuleScope<'s>, blocks: &[LocatedBlock]) -> Catalogue<'s> {
+        let ScopePlan {
             nodes,
             mut catalogue,
             names,
-        } = Plan::new(space, blocks, self.rules, &mut self.diagnostics);
+        } = ScopePlan::new(space, blocks, self.rules, &mut self.diagnostics);
         for node in nodes {
             if self.is_full(&node) {
                 return catalogue;
             }
-            if self.live.is_none() && !matches!(node.kind, Kind::Declare | Kind::Unusable) {
+            if self.live.is_none() && !matches!(node.kind, BlockKind::Declare | BlockKind::Unusable)
+            {
                 node.warn(&mut self.diagnostics);
             }
             let _evaluation = self.live.map(|live| live.meters.evaluate(&node.id));
             match node.kind {
-                Kind::Component(definition) => self.component(node, definition),
-                Kind::Argument(_) => self.argument(node, space),
-                Kind::Export => self.export(node),
-                Kind::Instance(_) => self.instance(node, space, &catalogue),
-                Kind::Foreach => self.foreach(node, space, &catalogue, &names),
-                Kind::Import(definition) => self.import(node, definition, space, &mut catalogue),
-                Kind::Declare | Kind::Unusable => {}
+                BlockKind::Component(definition) => self.component(node, definition),
+                BlockKind::Argument(_) => self.argument(node, space),
+                BlockKind::Export => self.export(node),
+                BlockKind::Instance(_) => self.instance(node, space, &catalogue),
+                BlockKind::Foreach => self.foreach(node, space, &catalogue, &names),
+                BlockKind::Import(definition) => {
+                    self.import(node, definition, space, &mut catalogue)
+                }
+                BlockKind::Declare | BlockKind::Unusable => {}
             }
         }
         // A module's declarations may be used by its importer.
@@ -205,7 +208,7 @@ impl<'a> Draft<'a> {
     /// Adds a node that is only a value.
     fn offer(&mut self, node: PlannedNode, value: Value) {
         self.exports.insert(node.id.clone(), value.clone());
-        self.prepared.push(Prepared::Value(node, value));
+        self.prepared.push(PreparedNode::Value(node, value));
     }
 
     fn is_full(&mut self, node: &PlannedNode) -> bool {
@@ -223,8 +226,8 @@ impl<'a> Draft<'a> {
 /// because they may contain any component.
 pub fn structural(name: &str) -> Option<&'static Schema> {
     match name {
-        "argument" => Some(argument::Argument::schema()),
-        "export" => Some(argument::Export::schema()),
+        "argument" => Some(argument::ArgumentBlock::schema()),
+        "export" => Some(argument::ExportBlock::schema()),
         "foreach" => Some(foreach::Arguments::schema()),
         _ => None,
     }

@@ -23,11 +23,11 @@ pub type Running = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 /// Access to the remote configuration's graph. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct RemoteGraph {
-    shared: Arc<Shared>,
+    shared: Arc<RemoteGraphState>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct RemoteGraphState {
     run: Mutex<Option<LoadRemoteConfig>>,
     holders: AtomicUsize,
     /// Serialises changes.
@@ -61,7 +61,7 @@ impl RemoteGraph {
     }
 }
 
-impl Shared {
+impl RemoteGraphState {
     fn is_held(&self) -> bool {
         self.holders.load(Ordering::SeqCst) > 0
     }
@@ -90,7 +90,7 @@ impl fmt::Debug for RemoteGraph {
 
 /// A handle that can replace the remote configuration.
 pub struct RemoteGraphHandle {
-    shared: Arc<Shared>,
+    shared: Arc<RemoteGraphState>,
 }
 
 impl RemoteGraphHandle {

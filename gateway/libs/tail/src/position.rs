@@ -14,7 +14,7 @@ const TAIL_SUM: u64 = 0xffff_ffff;
 /// How far a file was read, and which file it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadPosition {
-    /// [`crate::Stat::id`].
+    /// [`crate::FileStat::id`].
     pub file: u64,
     /// Number of bytes read, after decompression.
     pub offset: u64,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use syntax::{Diagnostic, Diagnostics, Object, Severity, Value};
 
-use super::{DEPTH_MAX, Draft, Live, MODULE_PATH, Prepared};
+use super::{DEPTH_MAX, GraphBuilder, MODULE_PATH, PreparedNode, RuntimeEnvironment};
 use crate::graph::{
     Definition,
     definition::{Arguments, Open},
@@ -19,7 +19,7 @@ const IMPORT_DEPTH_MAX: usize = 16;
 /// Maximum number of imported files. More suggests that the wrong directory was imported.
 const FILES_MAX: usize = 256;
 
-impl Draft<'_> {
+impl GraphBuilder<'_> {
     /// Evaluates an import and, if it is available, its module.
     pub(super) fn import(
         &mut self,
@@ -75,7 +75,7 @@ impl Draft<'_> {
     /// else from a completed fetch.
     fn content(
         &mut self,
-        live: Live<'_>,
+        live: RuntimeEnvironment<'_>,
         node: PlannedNode,
         open: Open,
         arguments: Box<dyn Arguments>,
@@ -85,7 +85,7 @@ impl Draft<'_> {
             let waiting = live.waiting.filter(|id| **id == node.id);
             let content = waiting.and(present.candidate.clone());
             let module = Module::of(content.as_ref().unwrap_or(&present.exports));
-            self.prepared.push(Prepared::Kept(node, content));
+            self.prepared.push(PreparedNode::Kept(node, content));
             return module;
         }
         if !live.may_fetch(&node.name()) {

@@ -15,9 +15,9 @@ const NAMES_MIN: usize = 1_024;
 
 /// A string map sorted by key. Cheap to clone.
 #[derive(Clone)]
-pub struct TextMap(Arc<Map>);
+pub struct StringMap(Arc<InternedMap>);
 
-struct Map {
+struct InternedMap {
     names: Arc<StringList>,
     values: StringList,
 }
@@ -30,16 +30,16 @@ struct StringList {
 }
 
 /// The interned key lists, by hash.
-static NAMES: Mutex<Option<Names>> = Mutex::new(None);
+static NAMES: Mutex<Option<NameInterner>> = Mutex::new(None);
 
 #[derive(Default)]
-struct Names {
+struct NameInterner {
     lists: HashMap<u64, Weak<StringList>>,
     /// The size at which unused entries are next removed.
     limit: usize,
 }
 
-impl TextMap {
+impl StringMap {
     /// Creates a map. If a key is repeated, the last value wins.
     pub fn new<N: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (N, V)>) -> Self {
         let mut pairs: Vec<(N, V)> = pairs.into_iter().collect();
@@ -48,7 +48,7 @@ impl TextMap {
         pairs.dedup_by(|later, earlier| later.0.as_ref() == earlier.0.as_ref());
         let names = StringList::new(pairs.iter().map(|(name, _)| name.as_ref()));
         let values = StringList::new(pairs.iter().map(|(_, value)| value.as_ref()));
-        Self(Arc::new(Map {
+        Self(Arc::new(InternedMap {
             names: shared(names),
             values,
         }))
@@ -134,7 +134,7 @@ fn shared(names: StringList) -> Arc<StringList> {
     names
 }
 
-impl PartialEq for TextMap {
+impl PartialEq for StringMap {
     fn eq(&self, other: &Self) -> bool {
         let same_names =
             || Arc::ptr_eq(&self.0.names, &other.0.names) || self.0.names == other.0.names;
@@ -142,22 +142,22 @@ impl PartialEq for TextMap {
     }
 }
 
-impl Eq for TextMap {}
+impl Eq for StringMap {}
 
-impl Hash for TextMap {
+impl Hash for StringMap {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.0.names.hash(state);
         self.0.values.hash(state);
     }
 }
 
-impl PartialOrd for TextMap {
+impl PartialOrd for StringMap {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for TextMap {
+impl Ord for StringMap {
     fn cmp(&self, other: &Self) -> Ordering {
         if Arc::ptr_eq(&self.0, &other.0) {
             Ordering::Equal
@@ -167,7 +167,7 @@ impl Ord for TextMap {
     }
 }
 
-impl fmt::Debug for TextMap {
+impl fmt::Debug for StringMap {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_map().entries(self.iter()).finish()
     }
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn lookup_by_key() {
-        let map = TextMap::new([("b", "2"), ("a", ""), ("ä", "3"), ("b", "last")]);
+        let map = StringMap::new([("b", "2"), ("a", ""), ("ä", "3"), ("b", "last")]);
         let pairs: Vec<_> = map.iter().collect();
         assert_eq!(pairs, [("a", ""), ("b", "last"), ("ä", "3")]);
         for (name, value) in [
@@ -191,18 +191,19 @@ mod tests {
         ] {
             assert_eq!(map.get(name), value, "{name}");
         }
-        let none = TextMap::new::<&str, &str>([]);
+        let none = StringMap::new::<&str, &str>([]);
         assert_eq!((none.len(), none.get("a")), (0, None));
         assert!(none < map && map == map.clone());
     }
 
     #[test]
     fn equal_keys_are_shared() {
-        let [one, two] = ["1", "2"].map(|value| TextMap::new([("once a", value), ("once b", "")]));
+        let [one, two] =
+            ["1", "2"].map(|value| StringMap::new([("once a", value), ("once b", "")]));
         assert!(Arc::ptr_eq(&one.0.names, &two.0.names));
         assert!(one != two && one < two);
         // The same concatenation with different boundaries is a different key list.
-        let other = TextMap::new([("once ", "1"), ("aonce b", "")]);
+        let other = StringMap::new([("once ", "1"), ("aonce b", "")]);
         assert_ne!(one, other);
     }
 }

@@ -34,13 +34,13 @@ const CONTROLLER: [(&str, &str); 2] = [("controller_path", "/"), ("controller_id
 
 /// The metrics of an engine. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Meters {
-    shared: Arc<Shared>,
+pub(super) struct EngineMetrics {
+    shared: Arc<EngineMetricsState>,
     /// The engine's ID prefix.
     graph: Arc<str>,
 }
 
-struct Shared {
+struct EngineMetricsState {
     /// Component health per graph, by ID prefix.
     healths: Mutex<BTreeMap<Arc<str>, Vec<HealthReport>>>,
     /// Loads and evaluations in progress.
@@ -53,10 +53,10 @@ struct Shared {
     slow: Mutex<HashMap<Arc<str>, f64>>,
 }
 
-impl Meters {
+impl EngineMetrics {
     /// Registers the metrics. `waiting` counts the unprocessed export updates.
     pub(super) fn new(metrics: &Metrics, waiting: Arc<AtomicU64>) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(EngineMetricsState {
             healths: Mutex::default(),
             evaluating: AtomicU64::new(0),
             evaluation: Histogram::new(BOUNDS),
@@ -64,7 +64,7 @@ impl Meters {
             waiting,
             slow: Mutex::default(),
         });
-        metrics.collect(Box::new(Exposed(shared.clone())));
+        metrics.collect(Box::new(EngineCollector(shared.clone())));
         Self {
             shared,
             graph: "".into(),
@@ -94,14 +94,14 @@ impl Meters {
     }
 
     /// Marks the graph as being evaluated until the guard is dropped.
-    pub(super) fn evaluating(&self) -> Evaluating {
+    pub(super) fn evaluating(&self) -> GraphEvaluationGuard {
         self.shared.evaluating.fetch_add(1, Ordering::Relaxed);
-        Evaluating(self.shared.clone())
+        GraphEvaluationGuard(self.shared.clone())
     }
 
     /// Times one component's evaluation until the guard is dropped.
-    pub(super) fn evaluate(&self, id: &Arc<str>) -> Evaluation {
-        Evaluation {
+    pub(super) fn evaluate(&self, id: &Arc<str>) -> EvaluationTimer {
+        EvaluationTimer {
             shared: self.shared.clone(),
             id: id.clone(),
             began: Instant::now(),
@@ -115,27 +115,27 @@ impl Meters {
     }
 }
 
-impl fmt::Debug for Meters {
+impl fmt::Debug for EngineMetrics {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Meters")
     }
 }
 
-pub(super) struct Evaluating(Arc<Shared>);
+pub(super) struct GraphEvaluationGuard(Arc<EngineMetricsState>);
 
-impl Drop for Evaluating {
+impl Drop for GraphEvaluationGuard {
     fn drop(&mut self) {
         self.0.evaluating.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-pub(super) struct Evaluation {
-    shared: Arc<Shared>,
+pub(super) struct EvaluationTimer {
+    shared: Arc<EngineMetricsState>,
     id: Arc<str>,
     began: Instant,
 }
 
-impl Drop for Evaluation {
+impl Drop for EvaluationTimer {
     fn drop(&mut self) {
         let took = self.began.elapsed();
         self.shared.evaluation.observe(took.as_secs_f64());
@@ -145,15 +145,15 @@ impl Drop for Evaluation {
     }
 }
 
-struct Exposed(Arc<Shared>);
+struct EngineCollector(Arc<EngineMetricsState>);
 
-impl fmt::Debug for Exposed {
+impl fmt::Debug for EngineCollector {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Exposed")
     }
 }
 
-impl Collector for Exposed {
+impl Collector for EngineCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let shared = &self.0;
         let mut family = encoder.encode_descriptor(
