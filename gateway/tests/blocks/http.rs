@@ -5,8 +5,9 @@ use std::{fs, sync::Arc};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use corten::net::tls::{ClientTls, Pem, Settings};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use test_support::TIMEOUT;
 
-use crate::gateway::{Gateway, PATIENCE};
+use crate::gateway::Gateway;
 
 fn authorization(user: &str) -> String {
     format!("Authorization: Basic {}", BASE64_STANDARD.encode(user))
@@ -68,7 +69,7 @@ async fn removing_the_block_disables_authentication() {
             .await;
     assert_eq!(gateway.get("/metrics", &[]).await.0, 401);
     gateway.load("").await.unwrap();
-    tokio::time::timeout(PATIENCE, async {
+    tokio::time::timeout(TIMEOUT, async {
         while gateway.get("/metrics", &[]).await.0 == 401 {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
@@ -77,9 +78,9 @@ async fn removing_the_block_disables_authentication() {
     .unwrap();
 }
 
-struct Authority(CertifiedIssuer<'static, KeyPair>);
+struct TestAuthority(CertifiedIssuer<'static, KeyPair>);
 
-impl Authority {
+impl TestAuthority {
     fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -119,7 +120,7 @@ async fn is_answered(gateway: &Gateway, client: &ClientTls) -> bool {
 
 #[tokio::test]
 async fn each_client_auth_type_admits_the_right_clients() {
-    let (ours, others) = (Arc::new(Authority::new()), Authority::new());
+    let (ours, others) = (Arc::new(TestAuthority::new()), TestAuthority::new());
     let (certificate, key) = ours.issue("localhost");
     let ca = ours.pem();
     let with = |kind: &str, ca: &str| {
@@ -154,10 +155,10 @@ async fn each_client_auth_type_admits_the_right_clients() {
 
 #[tokio::test]
 async fn renewed_certificate_is_served_without_reload() {
-    let (first, second) = (Authority::new(), Authority::new());
+    let (first, second) = (TestAuthority::new(), TestAuthority::new());
     let folder = tempfile::tempdir().unwrap();
     let (certificate, key) = (folder.path().join("cert"), folder.path().join("key"));
-    let write = |authority: &Authority| {
+    let write = |authority: &TestAuthority| {
         let (certificate_pem, key_pem) = authority.issue("localhost");
         fs::write(&certificate, certificate_pem).unwrap();
         fs::write(&key, key_pem).unwrap();
@@ -173,7 +174,7 @@ async fn renewed_certificate_is_served_without_reload() {
     assert!(is_answered(&gateway, &first.client(None)).await);
     write(&second);
     let renewed = second.client(None);
-    tokio::time::timeout(PATIENCE, async {
+    tokio::time::timeout(TIMEOUT, async {
         while !is_answered(&gateway, &renewed).await {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }

@@ -13,16 +13,12 @@ use axum::{
     extract::Request,
     http::{Response, StatusCode},
 };
+use test_support::{ReceiverGateway, free_port, loki::Loki};
 use tokio::task::JoinSet;
-
-use super::{
-    gateway::{Gateway, free},
-    stand_in::Loki,
-};
 
 /// A container in the mock engine.
 #[derive(Clone, Default)]
-struct Container {
+struct MockContainer {
     /// The stream, time and text of each line.
     lines: Arc<Mutex<Vec<(u8, u64, String)>>>,
 }
@@ -38,7 +34,7 @@ fn time(seconds: u64) -> String {
 
 const DAY: u64 = 1_767_312_000;
 
-impl Container {
+impl MockContainer {
     fn print(&self, stream: u8, seconds: u64, line: &str) {
         self.lines
             .lock()
@@ -100,7 +96,7 @@ impl Container {
 
 /// Waits until exactly this many lines have been accepted across all restarts. More would mean
 /// duplicates.
-async fn until_taken(gateway: &Gateway, count: u64) {
+async fn until_taken(gateway: &ReceiverGateway, count: u64) {
     let row = format!(
         "corten_ledger_items_total{{component=\"loki.source.docker.in\",signal=\"logs\",tenant=\"\",\
          outcome=\"accepted\",reason=\"\"}} {count}\n"
@@ -113,7 +109,7 @@ async fn each_line_of_a_container_is_read_once_across_kills() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let socket = folder.path().join("d.sock");
-    let container = Container::default();
+    let container = MockContainer::default();
     let mut tasks = JoinSet::new();
     container.listen(&socket, &mut tasks);
     let mut configuration = String::new();
@@ -162,14 +158,14 @@ async fn each_line_of_a_container_is_read_once_across_kills() {
     ] {
         container.print(stream, seconds, line);
     }
-    let ports = free();
-    let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let ports = free_port();
+    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, 5).await;
     for round in 0..2 {
         gateway.kill().await;
         container.print(1, 40_000, &format!("same time {round}"));
         container.print(2, 40_001 + round, &format!("new {round}"));
-        gateway = Gateway::start(folder.path(), &configuration, ports).await;
+        gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
         until_taken(&gateway, 7 + 2 * round).await;
     }
     loki.until_lines(8).await;

@@ -89,9 +89,10 @@ pub(super) fn matcher(name: &str, pattern: Option<&String>) -> Result<(), String
 
 pub(super) fn group_by(labels: &[String]) -> Result<(), String> {
     let distinct: BTreeSet<&str> = labels.iter().map(String::as_str).collect();
-    match distinct.len() < labels.len() || (distinct.contains("...") && labels.len() > 1) {
-        true => Err("groupBy must list each label once, or contain only \"...\"".to_owned()),
-        false => Ok(()),
+    if distinct.len() < labels.len() || (distinct.contains("...") && labels.len() > 1) {
+        Err("groupBy must list each label once, or contain only \"...\"".to_owned())
+    } else {
+        Ok(())
     }
 }
 
@@ -102,7 +103,7 @@ pub(super) fn duration(name: &str, text: &str) -> Result<(), String> {
     });
     if !DURATION.as_ref().is_some_and(|form| form.is_match(text)) {
         return Err(format!(
-            "{name} is {text:?}, expected a time such as 30s or 1h5m"
+            "{name} is {text:?}, expected a duration such as 30s or 1h5m"
         ));
     }
     if name == "groupWait" || text.contains(|digit| ('1'..='9').contains(&digit)) {
@@ -127,7 +128,7 @@ pub(super) fn times(start: &str, end: &str) -> Result<(), String> {
     match (minute(start), minute(end)) {
         (Some(start), Some(end)) if start < end => Ok(()),
         _ => Err(format!(
-            "times go from {start:?} to {end:?}, expected a time of the day such as 09:00 and a later one"
+            "invalid times from {start:?} to {end:?}: expected times of day such as 09:00, with the end after the start"
         )),
     }
 }
@@ -141,7 +142,7 @@ pub(super) fn days(start: i32, end: i32) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!(
-            "daysOfMonth go from {start} to {end}, expected a day and the same or a later one"
+            "invalid daysOfMonth from {start} to {end}: expected days of the month in ascending order"
         ))
     }
 }

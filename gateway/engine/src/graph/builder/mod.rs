@@ -1,0 +1,243 @@
+//! Builds a graph alongside the running one, or only for validation.
+//!
+//! Scopes are visited in dependency order, and a custom component's body is visited before the next
+//! node. The result is one list in which every node follows its dependencies.
+
+mod argument;
+mod component;
+mod custom;
+mod fetch;
+mod foreach;
+mod import;
+mod test_mode;
+
+use std::{collections::HashMap, sync::Arc};
+
+use syntax::{Arguments, Diagnostics, Schema, SourceFile, Value};
+
+pub(super) use custom::exports_of;
+pub(super) use fetch::{FetchedById, PendingFetch};
+
+use super::{
+    engine::Nodes,
+    export::ExportPublisher,
+    metrics::EngineMetrics,
+    module::{Catalogue, LocatedBlock, ModuleScope, ScopeKind, blocks},
+    node::GraphNode,
+    plan::{BlockKind, PlanSettings, PlannedNode, ScopePlan},
+    scope::NodeScope,
+    test_mode::TestMode,
+};
+use crate::{batch::MemoryBudget, services::Services, telemetry::Logs};
+
+/// Maximum number of nodes, including arguments and exports. Nested custom components can otherwise
+/// grow exponentially.
+const NODES_MAX: usize = 1 << 16;
+
+/// Maximum nesting depth of custom components.
+const DEPTH_MAX: usize = 32;
+
+/// The variable that holds a module's directory.
+const MODULE_PATH: &str = "module_path";
+
+/// A graph under construction.
+pub(super) struct GraphBuilder<'a> {
+    rules: &'a PlanSettings,
+    live: Option<RuntimeEnvironment<'a>>,
+    /// The services for components that are built only for validation.
+    validation: Option<ValidationServices>,
+    pub(super) diagnostics: Diagnostics,
+    /// Each node's exports by ID. A node that failed is unknown, which suppresses follow-up errors.
+    exports: HashMap<Arc<str>, Value>,
+    pub(super) prepared: Vec<PreparedNode>,
+    /// Nodes built in an earlier pass, while fetches were outstanding.
+    pub(super) ready: Ready,
+    /// The fetches that must complete before the graph can be built.
+    pub(super) wanted: Vec<PendingFetch>,
+    /// The number of imported files.
+    files: usize,
+    /// The imported modules, during validation.
+    modules: Vec<(Arc<str>, Arc<Catalogue<'static>>)>,
+    /// Whether the node limit has been reported.
+    full: bool,
+}
+
+/// The environment of a graph that will run.
+#[derive(Clone, Copy)]
+pub(super) struct RuntimeEnvironment<'a> {
+    pub(super) running: &'a Nodes,
+    pub(super) services: &'a Services,
+    pub(super) publisher: &'a ExportPublisher,
+    pub(super) meters: &'a EngineMetrics,
+    pub(super) fetched: &'a FetchedById,
+    /// The import whose new content is being applied.
+    pub(super) waiting: Option<&'a Arc<str>>,
+    pub(super) test_mode: Option<&'a TestMode>,
+}
+
+/// Services for components that are built but never run.
+struct ValidationServices {
+    services: Services,
+    publisher: ExportPublisher,
+}
+
+impl ValidationServices {
+    fn new() -> Self {
+        // Components that do not run reserve no memory and write no logs.
+        let services = Services::new(MemoryBudget::new(0), Logs::unstarted());
+        let (publisher, _) = ExportPublisher::new(Arc::default());
+        Self {
+            services,
+            publisher,
+        }
+    }
+}
+
+/// New nodes by ID.
+pub(super) type Ready = HashMap<Arc<str>, Box<GraphNode>>;
+
+/// A node of the graph that is about to run.
+pub(super) enum PreparedNode {
+    /// Unchanged, although its block may have moved and an import may have new content.
+    Kept(PlannedNode, Option<Value>),
+    /// New, or with new arguments.
+    New(Box<GraphNode>),
+    /// A value without a running component.
+    Value(PlannedNode, Value),
+}
+
+impl PreparedNode {
+    /// The node, if it is new.
+    pub(super) fn into_new(self) -> Option<Box<GraphNode>> {
+        match self {
+            Self::New(node) => Some(node),
+            Self::Kept(..) | Self::Value(..) => None,
+        }
+    }
+}
+
+impl<'a> GraphBuilder<'a> {
+    pub(super) fn new(rules: &'a PlanSettings, live: Option<RuntimeEnvironment<'a>>) -> Self {
+        Self {
+            rules,
+            validation: live.is_none().then(ValidationServices::new),
+            live,
+            diagnostics: Diagnostics::default(),
+            exports: HashMap::new(),
+            prepared: Vec::new(),
+            ready: Ready::new(),
+            wanted: Vec::new(),
+            files: 0,
+            modules: Vec::new(),
+            full: false,
+        }
+    }
+
+    /// Evaluates a configuration. File names are paths.
+    pub(super) fn root(&mut self, prefix: &str, files: &[SourceFile]) {
+        let mut located = Vec::new();
+        for source in files {
+            let (file, errors) = syntax::parse(source);
+            self.diagnostics.extend(errors);
+            located.extend(blocks(source, file.body, &mut self.diagnostics));
+        }
+        let folder = files.first().map_or(".", |file| directory_of(file.name()));
+        let variables = [(MODULE_PATH.to_owned(), Value::from(folder))];
+        let space = ModuleScope {
+            id: prefix.into(),
+            kind: match prefix {
+                "" => ScopeKind::Root,
+                _ => ScopeKind::Isolated,
+            },
+            variables: variables.into_iter().collect(),
+            outer: None,
+            catalogue: None,
+            given: None,
+            values: None,
+            measured: true,
+            depth: 0,
+            imports: 0,
+        };
+        self.space(&space, &located);
+        self.check_modules();
+    }
+
+    /// Evaluates a scope recursively, and returns its custom components.
+    fn space<'s>(&mut self, space: &ModuleScope<'s>, blocks: &[LocatedBlock]) -> Catalogue<'s> {
+        let ScopePlan {
+            nodes,
+            mut catalogue,
+            names,
+        } = ScopePlan::new(space, blocks, self.rules, &mut self.diagnostics);
+        for node in nodes {
+            if self.is_full(&node) {
+                return catalogue;
+            }
+            if self.live.is_none() && !matches!(node.kind, BlockKind::Declare | BlockKind::Unusable)
+            {
+                node.warn(&mut self.diagnostics);
+            }
+            let _evaluation = self.live.map(|live| live.meters.evaluate(&node.id));
+            match node.kind {
+                BlockKind::Component(definition) => self.component(node, definition),
+                BlockKind::Argument(_) => self.argument(node, space),
+                BlockKind::Export => self.export(node),
+                BlockKind::Instance(_) => self.instance(node, space, &catalogue),
+                BlockKind::Foreach => self.foreach(node, space, &catalogue, &names),
+                BlockKind::Import(definition) => {
+                    self.import(node, definition, space, &mut catalogue)
+                }
+                BlockKind::Declare | BlockKind::Unusable => {}
+            }
+        }
+        // A module's declarations may be used by its importer.
+        if self.live.is_none() && !matches!(space.kind, ScopeKind::Imported { .. }) {
+            self.check_unused(&space.id, &catalogue, space.depth);
+        }
+        catalogue
+    }
+
+    /// The names visible to a node's expressions.
+    fn scope(&self, node: &PlannedNode) -> NodeScope {
+        let value = |id: &Arc<str>| self.exports.get(id).cloned().unwrap_or(Value::Unknown);
+        let seen = node.references.iter();
+        let seen = seen.map(|reference| (reference.name.clone(), value(&reference.id)));
+        NodeScope::new(&node.variables, seen)
+    }
+
+    /// Adds a node that is only a value.
+    fn offer(&mut self, node: PlannedNode, value: Value) {
+        self.exports.insert(node.id.clone(), value.clone());
+        self.prepared.push(PreparedNode::Value(node, value));
+    }
+
+    fn is_full(&mut self, node: &PlannedNode) -> bool {
+        if !self.full && self.prepared.len() >= NODES_MAX {
+            self.full = true;
+            self.diagnostics.push(node.error(format!(
+                "the configuration has more than {NODES_MAX} components, arguments and exports"
+            )));
+        }
+        self.full
+    }
+}
+
+/// The schema of a built-in block, if it has one. `declare` and a `foreach` template have none,
+/// because they may contain any component.
+pub fn structural(name: &str) -> Option<&'static Schema> {
+    match name {
+        "argument" => Some(argument::ArgumentBlock::schema()),
+        "export" => Some(argument::ExportBlock::schema()),
+        "foreach" => Some(foreach::Arguments::schema()),
+        _ => None,
+    }
+}
+
+/// The directory of a path, like Go's `filepath.Dir`.
+fn directory_of(path: &str) -> &str {
+    match path.rsplit_once('/') {
+        Some(("", _)) => "/",
+        Some((folder, _)) => folder,
+        None => ".",
+    }
+}

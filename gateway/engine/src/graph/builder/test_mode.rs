@@ -1,0 +1,136 @@
+//! Differences in test mode: nothing is fetched, and files that only inactive components need may
+//! be missing.
+
+use std::{any::Any, future::Future, pin::Pin, sync::Arc};
+
+use syntax::{Diagnostics, Object, Span, Value};
+use tokio_util::sync::CancellationToken;
+
+use super::{GraphBuilder, PreparedNode, RuntimeEnvironment};
+use crate::{
+    batch::Consumer,
+    graph::{
+        ComponentContext, ComponentError, Definition, TestRole,
+        definition::{Arguments, ComponentInstance},
+        node::{ComponentSlot, GraphNode, NodeRuntime},
+        plan::PlannedNode,
+    },
+};
+
+impl RuntimeEnvironment<'_> {
+    /// Whether a component of this type may fetch its exports.
+    pub(super) fn may_fetch(&self, name: &str) -> bool {
+        let test_mode = self.test_mode;
+        test_mode.is_none_or(|it| (it.part)(name) != TestRole::Stands)
+    }
+
+    /// Whether a component of this type may fail to build because a file is missing.
+    pub(super) fn may_lack(
+        &self,
+        name: &str,
+        node: &PlannedNode,
+        files: &[(Span, String)],
+    ) -> bool {
+        let test_mode = self.test_mode;
+        test_mode.is_some_and(|it| (it.part)(name) != TestRole::Runs)
+            && node.lacks_files(files, &mut Diagnostics::default())
+    }
+}
+
+impl GraphBuilder<'_> {
+    /// Uses the exports from the test for a component that may not fetch them.
+    pub(super) fn given(&mut self, live: RuntimeEnvironment<'_>, node: PlannedNode) {
+        let given = live.test_mode.and_then(|it| it.exports.get(&*node.id));
+        match given.cloned() {
+            Some(exports) => self.offer(node, Value::Object(exports)),
+            None => {
+                let why = "tests do not fetch data, and this test does not specify the component's \
+                     exports";
+                self.report_fetch_error(&node, &why.into());
+            }
+        }
+    }
+
+    /// Substitutes a placeholder for a component that cannot be built. It can be referenced, and
+    /// the test can capture its input. Its other exports are unknown unless the test specifies
+    /// them.
+    pub(super) fn substitute(
+        &mut self,
+        live: RuntimeEnvironment<'_>,
+        node: PlannedNode,
+        definition: &'static Definition,
+    ) {
+        let Some(test_mode) = live.test_mode else {
+            return;
+        };
+        if (test_mode.part)(definition.name) == TestRole::Runs {
+            if !self.diagnostics.has_errors() {
+                let message = "this depends on a value that tests do not fetch; specify that component's \
+                     exports in the test";
+                self.diagnostics.push(node.error(message));
+            }
+            return;
+        }
+        let place = ComponentSlot::new(&node, live.services);
+        let fields = (definition.exports)().fields.iter();
+        let exports = fields.map(|field| {
+            let handle = (test_mode.handle)(&field.type_name, &place.port);
+            let value = handle.unwrap_or_else(|| Value::unknown_of(&field.type_name));
+            (field.name.clone(), value)
+        });
+        let exports = Value::Object(exports.collect::<Object>());
+        let exports = test_mode.exports(&node.id, exports);
+        self.exports.insert(node.id.clone(), exports.clone());
+        let work = NodeRuntime {
+            arguments: Box::new(Placeholder),
+            instance: Arc::new(Placeholder),
+            number: 0,
+            port: place.port,
+            task: None,
+        };
+        let node = GraphNode::working(node, work, exports, place.health);
+        self.prepared.push(PreparedNode::New(Box::new(node)));
+    }
+}
+
+/// The placeholder for a component that was not built.
+struct Placeholder;
+
+impl Arguments for Placeholder {
+    fn equals(&self, _: &dyn Arguments) -> bool {
+        false
+    }
+
+    fn build(&self, _: ComponentContext) -> Result<Arc<dyn ComponentInstance>, ComponentError> {
+        Ok(Arc::new(Self))
+    }
+
+    fn late(&self, _: ComponentContext) -> Arc<dyn ComponentInstance> {
+        Arc::new(Self)
+    }
+
+    fn as_any(&self) -> &dyn Any {
+        self
+    }
+}
+
+impl ComponentInstance for Placeholder {
+    fn exports(&self) -> Value {
+        Value::Unknown
+    }
+
+    fn debug_info(&self) -> Vec<(&'static str, Object)> {
+        Vec::new()
+    }
+
+    fn consumer(&self) -> Option<Arc<dyn Consumer>> {
+        None
+    }
+
+    fn run(
+        &self,
+        _: CancellationToken,
+    ) -> Pin<Box<dyn Future<Output = Result<(), ComponentError>> + Send>> {
+        Box::pin(async { Ok(()) })
+    }
+}
