@@ -1,22 +1,18 @@
 //! Starts and inspects the nodes of a test cluster.
 
-use std::{ffi::OsString, net::SocketAddr, path::Path, time::Duration};
+use std::{ffi::OsString, net::SocketAddr, path::Path};
 
 use loadtest::{
     fetch, ports,
     process::{Command, Process, Ready},
 };
 use serde_json::Value;
+use test_support::{TIMEOUT, corten, program, until};
 
-use crate::net::Net;
-
-/// A generous timeout for any step.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-
-const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
+use crate::net::ProxyNetwork;
 
 /// The addresses, key and configuration of a test cluster.
-pub(crate) struct Cluster {
+pub(crate) struct TestCluster {
     directory: tempfile::TempDir,
     addresses: Vec<SocketAddr>,
     /// The peer listen addresses.
@@ -26,20 +22,17 @@ pub(crate) struct Cluster {
 }
 
 /// A running node.
-pub(crate) struct Node {
+pub(crate) struct TestNode {
     pub(crate) process: Process,
     pub(crate) admin: SocketAddr,
     pub(crate) log: std::path::PathBuf,
 }
 
-impl Cluster {
+impl TestCluster {
     /// Reserves addresses for `count` nodes with this configuration.
     pub(crate) fn new(count: usize, configuration: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let key = std::process::Command::new(CORTEN)
-            .args(["cluster", "key"])
-            .output()
-            .unwrap();
+        let key = corten().args(["cluster", "key"]).output().unwrap();
         assert!(key.status.success());
         std::fs::write(directory.path().join("key"), key.stdout).unwrap();
         std::fs::write(directory.path().join("config.alloy"), configuration).unwrap();
@@ -54,25 +47,25 @@ impl Cluster {
     }
 
     /// Routes gossip through proxies that can partition the network.
-    pub(crate) async fn with_net(&mut self) -> Net {
-        let net = Net::between(self.addresses.clone()).await;
+    pub(crate) async fn with_net(&mut self) -> ProxyNetwork {
+        let net = ProxyNetwork::between(self.addresses.clone()).await;
         self.proxies = Some(net.proxies.clone());
         net
     }
 
     /// Starts the node with this index and name, with additional flags.
-    pub(crate) fn launch(&self, index: usize, name: &str, flags: &[&str]) -> Node {
+    pub(crate) fn launch(&self, index: usize, name: &str, flags: &[&str]) -> TestNode {
         self.launch_with(index, name, flags, Vec::new())
     }
 
-    /// Like [`Cluster::launch`], with environment variables.
+    /// Like [`TestCluster::launch`], with environment variables.
     pub(crate) fn launch_with(
         &self,
         index: usize,
         name: &str,
         flags: &[&str],
         mut environment: Vec<(String, OsString)>,
-    ) -> Node {
+    ) -> TestNode {
         let directory = self.directory.path();
         let admin = self.addresses[index];
         let proxies = self.proxies.as_ref().unwrap_or(&self.addresses);
@@ -95,12 +88,12 @@ impl Cluster {
         environment.push(("NODE".to_owned(), name.into()));
         let log = directory.join(format!("log-{index}"));
         let process = Process::start(Command {
-            program: CORTEN.into(),
+            program: program().into(),
             arguments: arguments.into_iter().map(Into::into).collect(),
             environment,
             log: log.clone(),
         });
-        Node {
+        TestNode {
             process: process.unwrap(),
             admin,
             log,
@@ -108,9 +101,9 @@ impl Cluster {
     }
 
     /// Starts all nodes and waits until they are ready.
-    pub(crate) async fn start(&self, flags: &[&str]) -> Vec<Node> {
+    pub(crate) async fn start(&self, flags: &[&str]) -> Vec<TestNode> {
         let launch = |index| self.launch(index, &format!("node-{index}"), flags);
-        let mut nodes: Vec<Node> = (0..self.addresses.len()).map(launch).collect();
+        let mut nodes: Vec<TestNode> = (0..self.addresses.len()).map(launch).collect();
         for node in &mut nodes {
             node.ready().await;
         }
@@ -118,7 +111,7 @@ impl Cluster {
     }
 }
 
-impl Node {
+impl TestNode {
     pub(crate) async fn ready(&mut self) {
         let ready = Ready::Http {
             address: self.admin.to_string(),
@@ -157,16 +150,8 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// Waits until a condition holds.
-pub(crate) async fn until(what: &str, condition: impl AsyncFnMut() -> bool) {
-    assert!(
-        loadtest::testkit::holds(condition).await,
-        "timed out waiting until {what}"
-    );
-}
-
 /// Waits until the ring of every node has all of these nodes.
-pub(crate) async fn until_active(nodes: &[Node]) {
+pub(crate) async fn until_active(nodes: &[TestNode]) {
     for node in nodes {
         until("all nodes are on the ring", async || {
             node.metric("corten_cluster_ring_members").await == nodes.len() as f64

@@ -4,21 +4,18 @@
 use std::{
     collections::{BTreeMap, HashMap},
     path::Path,
-    process::Stdio,
     sync::Mutex,
     time::Duration,
 };
 
-use loadtest::ports;
 use protos::otlp::Message;
-use tokio::{net::TcpStream, process::Child};
+use test_support::{Gateway, eventually, free_address, wait_until};
+use tokio::net::TcpStream;
 
 use crate::{
-    endpoint::{Answer, Endpoint},
+    endpoint::{MockEndpoint, ScriptedResponse},
     gateway::{self, THEN, scrape},
 };
-
-const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 
 const KILLS: u32 = 6;
 
@@ -28,12 +25,12 @@ const MOMENTS: i64 = 12;
 const SERIES: usize = 30;
 
 /// The gateway as a process.
-struct Process {
+struct GatewayProcess {
     receiver: String,
-    child: Child,
+    gateway: Gateway,
 }
 
-impl Process {
+impl GatewayProcess {
     async fn start(folder: &Path, receiver: &str, backend: &str) -> Self {
         let (host, port) = receiver.split_once(':').unwrap();
         let text = format!(
@@ -54,28 +51,12 @@ impl Process {
                 }}
             }}"
         );
-        let file = folder.join("config.alloy");
-        std::fs::write(&file, text).unwrap();
-        let child = tokio::process::Command::new(CORTEN)
-            .arg("run")
-            .arg(&file)
-            .arg("--server.http.listen-addr=127.0.0.1:0")
-            .arg(format!("--storage.path={}", folder.join("data").display()))
-            .stderr(Stdio::null())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
-        let process = Self {
+        let gateway = Gateway::start(folder, &text, &[]).await.unwrap();
+        eventually(async || TcpStream::connect(receiver).await.is_ok()).await;
+        Self {
             receiver: receiver.to_owned(),
-            child,
-        };
-        for _ in 0..1200 {
-            if TcpStream::connect(&process.receiver).await.is_ok() {
-                return process;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            gateway,
         }
-        panic!("the gateway is not listening");
     }
 
     /// Sends one sample per series, and returns whether the request was acknowledged.
@@ -90,7 +71,7 @@ impl Process {
 
 /// Responds as Prometheus does: a request with an out-of-order sample is rejected as a whole. Some
 /// requests are stored but get an error.
-fn judge(endpoint: &Endpoint) {
+fn judge(endpoint: &MockEndpoint) {
     let newest: Mutex<HashMap<String, i64>> = Mutex::default();
     let requests = Mutex::new(0_u64);
     endpoint.judge(move |taken| {
@@ -100,9 +81,9 @@ fn judge(endpoint: &Endpoint) {
             before.is_some_and(|before| *before > one.timestamp)
         });
         if is_old {
-            return Answer {
+            return ScriptedResponse {
                 body: "out of order sample",
-                ..Answer::status(400)
+                ..ScriptedResponse::status(400)
             };
         }
         for one in &taken.arrived {
@@ -111,9 +92,9 @@ fn judge(endpoint: &Endpoint) {
         let mut requests = requests.lock().unwrap();
         *requests += 1;
         let status = if requests.is_multiple_of(9) { 500 } else { 204 };
-        Answer {
+        ScriptedResponse {
             keeps: true,
-            ..Answer::status(status)
+            ..ScriptedResponse::status(status)
         }
     });
 }
@@ -121,48 +102,37 @@ fn judge(endpoint: &Endpoint) {
 #[tokio::test]
 async fn acknowledged_samples_survive_kills() {
     let folder = tempfile::tempdir().unwrap();
-    let endpoint = Endpoint::start().await;
+    let endpoint = MockEndpoint::start().await;
     endpoint.slow(Duration::from_millis(3));
     judge(&endpoint);
-    let receiver = ports::free(1).unwrap()[0].to_string();
-    let mut process = Process::start(folder.path(), &receiver, &endpoint.url()).await;
+    let receiver = free_address().to_string();
+    let mut process = GatewayProcess::start(folder.path(), &receiver, &endpoint.url()).await;
     let mut moment = 0;
     for kill in 0..=KILLS {
         for _ in 0..MOMENTS {
             // The client retries until it gets a response.
-            for _ in 0..1200 {
-                if process.send(moment).await {
-                    break;
-                }
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
+            eventually(async || process.send(moment).await).await;
             moment += 1;
         }
         if kill < KILLS {
             tokio::time::sleep(Duration::from_millis(u64::from(kill) * 7)).await;
-            process.child.start_kill().unwrap();
-            process.child.wait().await.unwrap();
-            process = Process::start(folder.path(), &receiver, &endpoint.url()).await;
+            process.gateway.kill().await.unwrap();
+            process = GatewayProcess::start(folder.path(), &receiver, &endpoint.url()).await;
         }
     }
-    for _ in 0..600 {
-        if arrived(&endpoint)
+    let samples = || {
+        arrived(&endpoint)
             .values()
             .map(BTreeMap::len)
             .sum::<usize>()
-            >= SERIES * moment as usize
-        {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    };
+    wait_until(async || samples() >= SERIES * moment as usize).await;
     for (instance, samples) in arrived(&endpoint) {
         let expected = (0..moment).map(|moment| (THEN + moment, (moment as f64).to_bits()));
         assert!(samples.into_iter().eq(expected), "{instance}");
     }
     assert_eq!(arrived(&endpoint).len(), SERIES);
-    process.child.start_kill().unwrap();
-    process.child.wait().await.unwrap();
+    process.gateway.kill().await.unwrap();
     let log = wal::Wal::open(wal::Options::new(folder.path().join("data"))).unwrap();
     let queues = log.queues().into_iter();
     let letters = queues.filter(|queue| queue.name.starts_with("dead-letters/"));
@@ -171,10 +141,10 @@ async fn acknowledged_samples_survive_kills() {
 }
 
 /// The distinct samples of each series.
-fn arrived(endpoint: &Endpoint) -> BTreeMap<String, BTreeMap<i64, u64>> {
+fn arrived(endpoint: &MockEndpoint) -> BTreeMap<String, BTreeMap<i64, u64>> {
     let mut all: BTreeMap<String, BTreeMap<i64, u64>> = BTreeMap::new();
     for one in endpoint.arrived() {
-        let crate::endpoint::What::Sample { bits, .. } = one.what else {
+        let crate::endpoint::ItemValue::Sample { bits, .. } = one.what else {
             panic!("{one:?}");
         };
         let series = all.entry(one.labels["instance"].clone()).or_default();

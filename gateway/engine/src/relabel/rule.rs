@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 use md5::{Digest, Md5};
 use protos::prometheus::LabelSet;
 
-use super::{Scratch, pattern::Pattern, template::Template};
+use super::{Scratch, pattern::Pattern, template::ReplacementTemplate};
 
 /// The action of a relabeling rule.
 #[derive(syntax::Keyword, Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,8 +107,8 @@ impl std::error::Error for RuleError {}
 pub struct Rule {
     settings: Settings,
     pattern: Pattern,
-    target: Template,
-    replacement: Template,
+    target: ReplacementTemplate,
+    replacement: ReplacementTemplate,
 }
 
 impl Action {
@@ -136,8 +136,8 @@ impl Rule {
             message: error.to_string(),
         })?;
         Ok(Self {
-            target: Template::new(&settings.target_label, &pattern),
-            replacement: Template::new(&settings.replacement, &pattern),
+            target: ReplacementTemplate::new(&settings.target_label, &pattern),
+            replacement: ReplacementTemplate::new(&settings.replacement, &pattern),
             pattern,
             settings,
         })
@@ -342,14 +342,15 @@ fn check_template(argument: &'static str, template: &str) -> Result<(), RuleErro
         at = start + length + usize::from(is_braced);
         is_good = length > 0 && (!is_braced || bytes.get(at - 1) == Some(&b'}'));
     }
-    match is_good {
-        true => Ok(()),
-        false => Err(RuleError {
+    if is_good {
+        Ok(())
+    } else {
+        Err(RuleError {
             argument,
             message: format!(
                 "is {template:?}, which cannot produce a valid label name; use letters, \
                  digits, underscores and groups like $1 or ${{1}}"
             ),
-        }),
+        })
     }
 }

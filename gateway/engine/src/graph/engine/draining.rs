@@ -1,0 +1,168 @@
+//! Orders the shutdown of components, and keeps a component that a reload removed running until its
+//! queue is delivered. Its data has been acknowledged, so renaming an exporter or removing a
+//! processor must not strand it.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::{Instant, sleep};
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::TaskTracker,
+};
+
+use super::Nodes;
+use crate::{
+    batch::{QueueKey, component_of},
+    graph::node::GraphNode,
+    services::Services,
+};
+
+/// Maximum time a removed component keeps running: about the length of a recoverable outage. The
+/// rest stays in the WAL until a component with that ID exists again.
+const STAY_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// How often its queue is checked.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// A component's turn to stop, which comes after all components that reference it.
+pub(super) struct StopPermit {
+    users: Vec<CancellationToken>,
+    _stopped: DropGuard,
+}
+
+impl StopPermit {
+    /// Waits for the turn. The components that it references wait until this is dropped.
+    pub(super) async fn come(&self) {
+        for user in &self.users {
+            user.cancelled().await;
+        }
+    }
+}
+
+/// Pairs each node with its turn. Independent nodes stop concurrently.
+pub(super) fn in_turn(nodes: Nodes) -> Vec<(Arc<str>, GraphNode, StopPermit)> {
+    let stopped: HashMap<Arc<str>, CancellationToken> = nodes
+        .keys()
+        .map(|id| (id.clone(), CancellationToken::new()))
+        .collect();
+    let mut users: HashMap<Arc<str>, Vec<CancellationToken>> = HashMap::new();
+    for node in nodes.values() {
+        for needed in node.planned.needs() {
+            let user = stopped[&node.planned.id].clone();
+            users.entry(needed.clone()).or_default().push(user);
+        }
+    }
+    let turns = nodes.into_iter().map(|(id, node)| {
+        let turn = StopPermit {
+            users: users.remove(&id).unwrap_or_default(),
+            _stopped: stopped[&id].clone().drop_guard(),
+        };
+        (id, node, turn)
+    });
+    turns.collect()
+}
+
+/// The destinations of a component that have pending data in the WAL.
+pub(super) fn pending_queues(services: &Services, component: &str) -> Vec<(String, u64)> {
+    let queues = services.opened_log().map(wal::Wal::queues);
+    let pending = queues.iter().flatten().filter(|queue| queue.items > 0);
+    let deliverable = pending.filter_map(|queue| {
+        let (owner, _) = QueueKey::parse(&queue.name)?;
+        let counts =
+            component_of(owner) == component && !services.queues().is_stranded(&queue.name);
+        counts.then(|| (owner.to_owned(), queue.items))
+    });
+    deliverable.collect()
+}
+
+/// A removed component, or `None` once it has stopped.
+type Place = Arc<Mutex<Option<GraphNode>>>;
+
+fn lock(place: &Place) -> MutexGuard<'_, Option<GraphNode>> {
+    place.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The removed components that are still draining.
+#[derive(Debug, Default)]
+pub(super) struct DrainingComponents {
+    places: HashMap<Arc<str>, Place>,
+    /// Cancelled when draining must end.
+    pub(super) hurry: CancellationToken,
+}
+
+impl DrainingComponents {
+    /// Drains and then stops these nodes, allowing each `stop_deadline` to stop.
+    pub(super) fn dismiss(
+        &mut self,
+        nodes: Nodes,
+        services: &Services,
+        tasks: &TaskTracker,
+        stop_deadline: Duration,
+    ) {
+        self.places.retain(|_, place| lock(place).is_some());
+        for (id, node, turn) in in_turn(nodes) {
+            let place = Arc::new(Mutex::new(Some(node)));
+            self.places.insert(id.clone(), place.clone());
+            let (services, hurry) = (services.clone(), self.hurry.clone());
+            tasks.spawn(async move {
+                turn.come().await;
+                stay(&services, &id, &place, &hurry).await;
+                let node = lock(&place).take();
+                if let Some(node) = node {
+                    node.stop(stop_deadline).await;
+                }
+                drop(turn);
+            });
+        }
+    }
+
+    /// Returns a draining component that has been added to the configuration again.
+    pub(super) fn take_back(&mut self, id: &str) -> Option<GraphNode> {
+        let place = self.places.remove(id)?;
+        lock(&place).take()
+    }
+
+    /// The IDs of the draining components.
+    pub(super) fn ids(&self) -> Vec<Arc<str>> {
+        let places = self.places.iter();
+        let present = places.filter(|(_, place)| lock(place).is_some());
+        present.map(|(id, _)| id.clone()).collect()
+    }
+}
+
+/// Waits until a component has no pending data, is added again, or times out.
+async fn stay(services: &Services, id: &str, place: &Place, hurry: &CancellationToken) {
+    let pause = async || {
+        tokio::select! {
+            () = sleep(LOOK_EVERY) => {}
+            () = hurry.cancelled() => {}
+        }
+    };
+    // Requests in flight may still reach it.
+    if lock(place).as_ref().is_some_and(GraphNode::takes_data) {
+        pause().await;
+    }
+    if let Some(node) = &*lock(place) {
+        node.close();
+    }
+    let latest = Instant::now() + STAY_MAX;
+    let mut is_told = false;
+    // The order of the checks matters: a batch in flight becomes pending only when it is committed.
+    let is_in_use = || lock(place).as_ref().is_some_and(GraphNode::is_in_use);
+    while (is_in_use() || !pending_queues(services, id).is_empty()) && lock(place).is_some() {
+        if hurry.is_cancelled() || Instant::now() > latest {
+            return;
+        }
+        if !std::mem::replace(&mut is_told, true) {
+            tracing::info!(
+                component = id,
+                "component was removed from the configuration; it keeps running until its queue is drained"
+            );
+        }
+        pause().await;
+    }
+}

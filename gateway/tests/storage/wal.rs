@@ -1,0 +1,313 @@
+//! WAL operations in the `corten` binary: deduplication, kills and the offline `corten wal`
+//! commands.
+
+use std::{
+    fs::{self, File},
+    net::SocketAddr,
+    os::unix::fs::FileExt,
+    path::Path,
+    process::Command,
+    time::Duration,
+};
+
+use http::Method;
+use loadtest::{
+    Check,
+    backend::{Backend, Options},
+    client::Protocol,
+    ports,
+};
+use serde_json::{Value, json};
+use test_support::{capture, corten, program};
+
+/// The only queue in these tests. Its backend is down.
+const QUEUE: &str = "otelcol.exporter.otlphttp.away/logs/";
+
+struct Gateway {
+    program: test_support::Gateway,
+    http: String,
+    /// The backend's address, on which nothing listens yet.
+    away: SocketAddr,
+}
+
+impl Gateway {
+    async fn start(folder: &Path) -> Self {
+        Self::start_with(folder, &[]).await
+    }
+
+    async fn start_with(folder: &Path, flags: &[&str]) -> Self {
+        let free = ports::free(2).unwrap();
+        let (http, away) = (free[0].to_string(), free[1]);
+        let configuration = format!(
+            "otelcol.receiver.otlp \"in\" {{
+                http {{ endpoint = \"{http}\" }}
+                output {{ logs = [otelcol.exporter.otlphttp.away.input] }}
+            }}
+            otelcol.exporter.otlphttp \"away\" {{
+                client {{ endpoint = \"http://{away}\" }}
+                retry_on_failure {{ initial_interval = \"100ms\" }}
+            }}"
+        );
+        // The flag's old name.
+        let flags = [&["--storage.repeat-window=10m"], flags].concat();
+        let program = test_support::Gateway::start(folder, &configuration, &flags);
+        Self {
+            program: program.await.unwrap(),
+            http,
+            away,
+        }
+    }
+
+    /// Sends a log line, which must be accepted.
+    async fn send(&self, line: &str) {
+        let record = json!({ "body": { "stringValue": line } });
+        let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [record] }] }] });
+        let json = [("content-type", "application/json")];
+        let (method, body) = (Method::POST, body.to_string());
+        let answer = test_support::http_request(&self.http, method, "/v1/logs", &json, body).await;
+        assert_eq!(answer.unwrap().0, 200);
+    }
+
+    async fn admin_get(&self, path: &str) -> (u16, String) {
+        self.program.get(path).await.unwrap()
+    }
+
+    async fn kill(self) {
+        self.program.kill().await.unwrap();
+    }
+}
+
+fn wal(command: &str, data: &Path, more: &[&str]) -> (Option<i32>, String) {
+    let storage = format!("--storage.path={}", data.display());
+    let (status, text) = capture(corten().args(["wal", command, &storage]).args(more));
+    (status.code(), text)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn progress_is_shown_only_on_a_terminal() {
+    let folder = tempfile::tempdir().unwrap();
+    let gateway = Gateway::start(folder.path()).await;
+    gateway.send("one").await;
+    gateway.kill().await;
+    let data = folder.path().join("data");
+    assert!(!wal("export", &data, &[]).1.contains("exporting"));
+    for (command, shown) in [
+        ("export --storage.path=data >lines", "exporting"),
+        ("repair --storage.path=data", "repairing"),
+        ("adopt --storage.path=other --from=data", "adopting"),
+    ] {
+        // script(1) gives it a terminal.
+        let output = Command::new("script")
+            .args(["-qec", &format!("\"$CORTEN\" wal {command}"), "/dev/null"])
+            .envs([
+                ("CORTEN", program()),
+                ("TERM", "xterm"),
+                ("SHELL", "/bin/sh"),
+            ])
+            .current_dir(folder.path())
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && said.contains(shown), "{said}");
+    }
+    let lines = std::fs::read_to_string(folder.path().join("lines")).unwrap();
+    assert_eq!(json_of(&lines)["queue"], QUEUE);
+}
+
+fn json_of(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn duplicate_request_is_stored_once_across_kills() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    for life in 1..=2 {
+        let gateway = Gateway::start(folder.path()).await;
+        for line in ["one", "two", "one"] {
+            gateway.send(line).await;
+        }
+        let (_, metrics) = gateway.admin_get("/metrics").await;
+        let row = |outcome: &str, items: u32| {
+            let labels = "component=\"otelcol.receiver.otlp.in\",signal=\"logs\",tenant=\"\"";
+            format!(
+                "corten_ledger_items_total{{{labels},outcome=\"{outcome}\",reason=\"\"}} {items}\n"
+            )
+        };
+        assert!(metrics.contains(&row("accepted", 2)), "{metrics}");
+        assert!(
+            metrics.contains(&row("repeated", if life == 1 { 1 } else { 4 })),
+            "{metrics}"
+        );
+        assert!(
+            metrics.contains("corten_wal_deduplication_requests 2.0\n"),
+            "{metrics}"
+        );
+        assert!(
+            metrics.contains("corten_redelivered_items_total{"),
+            "{metrics}"
+        );
+        let (code, words) = wal("list", &data, &[]);
+        assert!(
+            code == Some(1) && words.contains("in use"),
+            "{code:?} {words}"
+        );
+        // Counts that have no commit of their own reach the disk a few milliseconds later.
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        gateway.kill().await;
+    }
+    let (code, list) = wal("list", &data, &["--output=json"]);
+    let list = json_of(&list);
+    assert_eq!((code, &list["closed"]), (Some(0), &json!(false)));
+    assert_eq!(list["queues"][0]["name"], QUEUE);
+    assert_eq!(list["queues"][0]["records"], 2);
+    assert_eq!(list["requestsRemembered"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wal_is_listed_checked_exported_and_repaired() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    for command in ["list", "check", "export", "repair"] {
+        let (code, words) = wal(command, &data, &[]);
+        assert!(code == Some(1) && words.contains("no WAL found"), "{words}");
+    }
+    let gateway = Gateway::start(folder.path()).await;
+    for number in 0..40 {
+        gateway
+            .send(&format!("line {number} {}", "x".repeat(2000)))
+            .await;
+    }
+    gateway.kill().await;
+
+    let (code, text) = wal("list", &data, &[]);
+    assert!(code == Some(0) && text.contains(QUEUE), "{code:?} {text}");
+    let (code, text) = wal("check", &data, &[]);
+    assert_eq!(code, Some(0), "{text}");
+    assert!(text.contains("all acknowledged data is intact"), "{text}");
+    let (code, text) = wal("export", &data, &["--queue", QUEUE]);
+    assert_eq!((code, text.lines().count()), (Some(0), 40), "{text}");
+    let first = json_of(text.lines().next().unwrap());
+    assert_eq!(
+        (&first["signal"], &first["items"]),
+        (&json!("logs"), &json!(1))
+    );
+    assert!(
+        first["body"].is_string() && first["sequence"].is_u64(),
+        "{first}"
+    );
+    let (code, words) = wal("export", &data, &["--queue=nobody"]);
+    assert!(code == Some(1) && words.contains("nobody"), "{words}");
+
+    // Corrupt a record in the middle of the acknowledged data.
+    let segments = fs::read_dir(data.join("segments")).unwrap();
+    let segment = segments.map(|entry| entry.unwrap().path()).min().unwrap();
+    let bytes = fs::read(&segment).unwrap();
+    let at = bytes.windows(8).position(|text| text == b"line 10 ");
+    let file = File::options().write(true).open(&segment).unwrap();
+    file.write_all_at(b"damage", at.unwrap() as u64).unwrap();
+    let (code, text) = wal("check", &data, &["--output=json"]);
+    let check = json_of(&text);
+    assert_eq!((code, &check["sound"]), (Some(3), &json!(false)), "{check}");
+    let gone = check["lost"]["records"].as_u64().unwrap();
+    assert!(
+        gone == 1 && check["damage"][0]["offset"].is_u64(),
+        "{check}"
+    );
+
+    // The gateway runs with the remaining data, and reports the corruption.
+    let gateway = Gateway::start(folder.path()).await;
+    let (status, words) = gateway.admin_get("/-/healthy").await;
+    let name = segment.file_name().unwrap().to_str().unwrap();
+    assert!(status == 500 && words.contains(name), "{status} {words}");
+    let (_, metrics) = gateway.admin_get("/metrics").await;
+    assert!(
+        !metrics.contains("corten_wal_corruptions_total 0\n"),
+        "{metrics}"
+    );
+    gateway.kill().await;
+
+    let (code, text) = wal("repair", &data, &["--output=json"]);
+    let repaired = json_of(&text);
+    assert_eq!(code, Some(0), "{repaired}");
+    assert_eq!(
+        repaired["putBack"]["records"], 0,
+        "startup already kept the intact records"
+    );
+    assert!(data.join("quarantine/damage-1").join(name).exists());
+    let (_, text) = wal("export", &data, &[]);
+    // Each line appears once.
+    let mut bodies: Vec<String> = text
+        .lines()
+        .map(|line| json_of(line)["body"].to_string())
+        .collect();
+    bodies.sort();
+    bodies.dedup();
+    assert_eq!((text.lines().count(), bodies.len()), (39, 39));
+}
+
+/// The pending items in all queues of a WAL.
+fn pending_items(data: &Path) -> u64 {
+    let (code, listed) = wal("list", data, &["--output=json"]);
+    assert_eq!(code, Some(0), "{listed}");
+    let listed = json_of(&listed);
+    let queues = listed["queues"].as_array().unwrap();
+    queues
+        .iter()
+        .map(|queue| queue["items"].as_u64().unwrap())
+        .sum()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wal_adopt_delivers_pending_data_of_dead_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let [dead, alive] = ["dead", "alive"].map(|name| folder.path().join(name));
+    for (path, lines) in [(&dead, 3), (&alive, 1)] {
+        fs::create_dir(path).unwrap();
+        let gateway = Gateway::start(path).await;
+        for line in 0..lines {
+            gateway.send(&line.to_string()).await;
+        }
+        gateway.kill().await;
+    }
+    let [dead, alive] = [dead, alive].map(|path| path.join("data"));
+    let from = format!("--from={}", dead.display());
+    for taken in [3, 0] {
+        let (code, said) = wal("adopt", &alive, &[&*from, "--output=json"]);
+        assert_eq!(code, Some(0), "{said}");
+        assert_eq!(json_of(&said)["takenOver"]["items"], taken, "{said}");
+        assert_eq!((pending_items(&dead), pending_items(&alive)), (0, 4));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shutdown_drains_backlog_within_timeout() {
+    let folder = tempfile::tempdir().unwrap();
+    let flags = ["--storage.drain-timeout=60s"];
+    let mut gateway = Gateway::start_with(folder.path(), &flags).await;
+    for line in ["one", "two", "three"] {
+        gateway.send(line).await;
+    }
+    gateway.program.process.ask_to_end().unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let ended = gateway.program.process.exited().unwrap();
+    assert_eq!(ended, None, "it must wait for its backlog");
+    let (status, words) = gateway.admin_get("/-/ready").await;
+    assert!(
+        status == 503 && words.contains("stopping"),
+        "{status} {words}"
+    );
+    let refused = std::net::TcpStream::connect(&gateway.http);
+    assert!(refused.is_err(), "new connections must be refused");
+
+    let backend = Backend::start(Options {
+        protocol: Protocol::Http,
+        address: gateway.away,
+        check: Check::Skim,
+        destination: None,
+    });
+    let backend = backend.await.unwrap();
+    gateway.program.ended().await.unwrap();
+    assert_eq!(backend.counts().items, 3);
+    assert_eq!(pending_items(&folder.path().join("data")), 0);
+}
