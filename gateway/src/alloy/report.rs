@@ -147,13 +147,19 @@ impl fmt::Display for ComponentReport {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { place, id, fate } = self;
         match fate {
-            Compatibility::Same => write!(formatter, "{place}: {id}: the same"),
-            Compatibility::Better(words) => write!(formatter, "{place}: {id}: better: {words}"),
+            Compatibility::Same => write!(formatter, "{place}: {id}: same as Alloy"),
+            Compatibility::Better(words) => {
+                write!(formatter, "{place}: {id}: better than Alloy: {words}")
+            }
             Compatibility::Different(said) => {
-                write!(formatter, "{place}: {id}: different: {}", said.join("; "))
+                write!(
+                    formatter,
+                    "{place}: {id}: different from Alloy: {}",
+                    said.join("; ")
+                )
             }
             Compatibility::Missing(instead) => {
-                write!(formatter, "{place}: {id}: missing: {instead}")
+                write!(formatter, "{place}: {id}: missing in Corten: {instead}")
             }
         }
     }

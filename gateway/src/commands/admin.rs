@@ -107,9 +107,10 @@ impl<'s> Admin<'s> {
     }
 
     fn request(&self, method: Method, path: &str) -> Result<Request<Full<Bytes>>, String> {
-        let scheme = match self.server.contains("://") {
-            true => "",
-            false => "http://",
+        let scheme = if self.server.contains("://") {
+            ""
+        } else {
+            "http://"
         };
         let uri = format!("{scheme}{}{path}", self.server.trim_end_matches('/'));
         let uri: Uri = uri

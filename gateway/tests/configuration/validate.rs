@@ -51,7 +51,7 @@ otelcol.exporter.debug \"f\" { verbos = 1 }
     expect(
         text,
         &[
-            "1 error otelcol.exporter.datadog is a component of Alloy that Corten does not have yet",
+            "1 error otelcol.exporter.datadog is an Alloy component that Corten does not have yet",
             "1 error component \"otelcol.exporter.debug.y.input\" does not exist",
             "6 error component \"otelcol.exporter.nothing.x.input\" does not exist",
             "11 error did you mean \"otelcol.exporter.datadog\"?",
@@ -131,8 +131,8 @@ otelcol.exporter.otlp \"x\" {
     expect(
         text,
         &[
-            "1 warning cannot read /nonexistent/secret on this machine",
-            "9 warning cannot read /nonexistent/ca.crt on this machine",
+            "1 warning cannot read /nonexistent/secret on this host",
+            "9 warning cannot read /nonexistent/ca.crt on this host",
         ],
     );
     let folder = tempfile::tempdir().unwrap();
@@ -150,7 +150,7 @@ otelcol.exporter.otlp \"x\" {
 fn build_errors_are_reported() {
     expect(
         "otelcol.exporter.otlp \"x\" {\n\tclient { endpoint = \"tempo:x\" }\n}\n",
-        &["1 error is not a valid address: write host:port"],
+        &["1 error is not a valid address: expected host:port"],
     );
     let cycle = "local.file \"a\" { filename = local.file.b.content }\n\
                  local.file \"b\" { filename = local.file.a.content }\n";
@@ -191,7 +191,7 @@ otelcol.exporter.otlp \"x\" {
     expect(
         text,
         &[
-            "3 warning the variable CORTEN_TEST_ABSENT is not set on this machine",
+            "3 warning the variable CORTEN_TEST_ABSENT is not set on this host",
             "6 error timeout",
         ],
     );
@@ -301,7 +301,7 @@ fn ignored_arguments_warn_with_reason() {
         ),
         (
             "otelcol.storage.file \"q\" {\n\tdirectory = \"/queue\"\n\tfsync = true\n}\n".to_owned(),
-            &["3 warning fsync has no effect: the WAL always syncs what it acknowledges"],
+            &["3 warning fsync has no effect: the WAL always syncs data before acknowledging it"],
         ),
         (
             "local.file_match \"m\" {\n\tpath_targets = [\n\t\t{\"__path__\" = \"/nowhere/*.log\"},\n\t\t\
@@ -362,10 +362,10 @@ discovery.azure \"e\" { }
         .map(ToString::to_string)
         .collect();
     let expected = [
-        "t.alloy:1: loki.source.file.a: better: read positions",
-        "t.alloy:6: loki.process.b: the same",
-        "t.alloy:11: prometheus.scrape.d: different: unknown attribute",
-        "t.alloy:18: discovery.azure.e: missing: serve the targets",
+        "t.alloy:1: loki.source.file.a: better than Alloy: read positions",
+        "t.alloy:6: loki.process.b: same as Alloy",
+        "t.alloy:11: prometheus.scrape.d: different from Alloy: unknown attribute",
+        "t.alloy:18: discovery.azure.e: missing in Corten: serve the targets",
     ];
     assert_eq!(lines.len(), expected.len(), "{lines:#?}");
     for (line, expected) in lines.iter().zip(expected) {

@@ -225,7 +225,7 @@ async fn connection_failure_and_timeout_are_retried() {
         .await;
     assert_eq!(word(&verdict), "retry");
     assert!(
-        message(&verdict).contains("did not answer within 50ms"),
+        message(&verdict).contains("did not respond within 50ms"),
         "{verdict:?}"
     );
     assert_eq!(backend.only().header("grpc-timeout"), "50m");

@@ -254,7 +254,7 @@ async fn timeout_is_retried() {
     let exporter = exporter(&backend, "timeout = \"50ms\"", "");
     let verdict = exporter.send(request(Signal::Logs, Codec::Gzip)).await;
     assert!(
-        message(&verdict).contains("did not answer within 50ms"),
+        message(&verdict).contains("did not respond within 50ms"),
         "{verdict:?}"
     );
     assert_eq!(word(&verdict), "retry");
@@ -443,7 +443,7 @@ fn unsupported_http_arguments_are_rejected() {
         ),
         (
             "client { endpoint = \"tempo:4318\" }",
-            "write http://host:port",
+            "expected http://host:port",
         ),
         (
             "client { endpoint = \"ftp://tempo\" }",

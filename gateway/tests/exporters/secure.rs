@@ -197,7 +197,10 @@ struct Passing {
 
 impl ClientAuth for Passing {
     fn apply(&self, metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
-        let value = metadata.values("who").next().ok_or("nobody is known")?;
+        let value = metadata
+            .values("who")
+            .next()
+            .ok_or("the client is unknown")?;
         headers.insert("authorization", value.parse().unwrap());
         Ok(())
     }
@@ -258,7 +261,7 @@ async fn credentials_come_from_the_handler_for_each_request() {
     let unknown = to_grpc.send(request(Signal::Logs, Codec::Gzip)).await;
     assert_eq!(
         (word(&unknown), message(&unknown)),
-        ("unready", "nobody is known")
+        ("unready", "the client is unknown")
     );
     assert_eq!(
         grpc.seen().len(),

@@ -59,7 +59,7 @@ async fn each_record_is_read_once_across_kills() {
     let (loki, address) = Loki::start().await;
     let broker = Broker::start(&[("events", 2), ("others", 1)]).await;
     broker.admit("reader", "secret");
-    broker.write("others", 0, &["of somebody else"]);
+    broker.write("others", 0, &["unrelated record"]);
     broker.write("events", 0, &["one", "two"]);
     broker.write("events", 1, &["three"]);
     let config = config(&address, &broker.place(), "secret");

@@ -395,7 +395,13 @@ async fn invalid_profiles_are_refused_and_counted() {
             "invalid_argument",
         ),
         (PUSH, &[PROTO], Vec::new(), 400, "no profiles"),
-        (PUSH, &[JSON], b"{".to_vec(), 400, "not JSON"),
+        (
+            PUSH,
+            &[JSON],
+            b"{".to_vec(),
+            400,
+            "not valid Pyroscope JSON",
+        ),
         (
             PUSH,
             &[("content-type", "text/plain")],
@@ -422,7 +428,7 @@ async fn invalid_profiles_are_refused_and_counted() {
             &[],
             b"x".to_vec(),
             400,
-            "name of the service is missing",
+            "service name is missing",
         ),
         (
             "/ingest?name=a%20b",

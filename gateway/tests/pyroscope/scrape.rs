@@ -117,7 +117,11 @@ async fn scrapes_each_profile_type_and_sends_deltas_once() {
     let shown = gateway
         .page("/api/v0/web/components/pyroscope.scrape.all")
         .await;
-    for words in ["it answered 404", "the profile is truncated", "up"] {
+    for words in [
+        "server returned HTTP status 404",
+        "the profile is truncated",
+        "up",
+    ] {
         assert!(shown.contains(words), "{words}: {shown}");
     }
     assert!(

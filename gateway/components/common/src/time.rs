@@ -439,10 +439,11 @@ impl Part {
         }
         let is_second = matches!(self, Self::Second | Self::ZeroSecond);
         let is_fraction = matches!(next, Some(Self::Fraction(_) | Self::AnyFraction(_)));
-        match is_second && !is_fraction {
+        if is_second && !is_fraction {
             // Go accepts a fraction after the seconds even if the layout has none.
-            true => Some(fraction(rest, found)),
-            false => Some(rest),
+            Some(fraction(rest, found))
+        } else {
+            Some(rest)
         }
     }
 }

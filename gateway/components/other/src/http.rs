@@ -173,7 +173,7 @@ mod tests {
         let good = "client_auth_type = \"VerifyClientCertIfGiven\"\nclient_ca_pem = \"x\"";
         let found = refusal(&format!("http {{\ntls {{\n{pair}{good}\n}}\n}}"));
         assert!(
-            !found.contains("error:") && found.contains("cannot read k on this machine"),
+            !found.contains("error:") && found.contains("cannot read k on this host"),
             "{found}"
         );
     }

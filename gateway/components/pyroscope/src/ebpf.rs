@@ -254,7 +254,7 @@ impl Arguments {
             (
                 "go_enabled",
                 !self.go_enabled,
-                "has no effect: functions of Go are always named",
+                "has no effect: Go functions are always symbolized",
             ),
             ("load_probe", self.load_probe, no_probes),
             ("off_cpu_threshold", self.off_cpu_threshold > 0.0, no_probes),
@@ -473,7 +473,7 @@ impl Component {
         if let Err(refusal) = outlet.forward(&batch, length, patience, stop).await {
             meters.dropped.inc_by(count);
             let component = self.ctx.id();
-            tracing::error!(%component, "{count} profiles are dropped, no component accepted them: {refusal}");
+            tracing::error!(%component, "dropping {count} profiles because no downstream component accepted them: {refusal}");
         }
     }
 }
@@ -500,12 +500,13 @@ fn explain(error: &Error) -> String {
 
 /// Derives component health from a snapshot.
 fn health(taken: &Snapshot) -> Health {
-    match taken.outside > 0 && taken.profiles.is_empty() {
-        true => Health::unhealthy(
+    if taken.outside > 0 && taken.profiles.is_empty() {
+        Health::unhealthy(
             "the sampled processes are in another PID namespace: run in the host PID namespace \
              (hostPID: true in Kubernetes, --pid=host in Docker)",
-        ),
-        false => Health::healthy("samples are taken"),
+        )
+    } else {
+        Health::healthy("collecting CPU samples")
     }
 }
 
@@ -549,7 +550,7 @@ impl Meters {
             dropped: counter(
                 ctx,
                 "pyroscope_ebpf_pprofs_dropped",
-                "Profiles that no component accepted before the next were due",
+                "Number of profiles dropped because no downstream component accepted them before the next collection",
             ),
             lost: counter(
                 ctx,
@@ -557,8 +558,14 @@ impl Meters {
                 "Number of samples dropped because a buffer was full or the process had exited",
             ),
             profiles: metrics.family("pyroscope_ebpf_pprofs", "Number of profiles collected"),
-            bytes: metrics.family("pyroscope_ebpf_pprof_bytes", "Bytes of profiles"),
-            samples: metrics.family("pyroscope_ebpf_pprof_samples", "Samples in profiles"),
+            bytes: metrics.family(
+                "pyroscope_ebpf_pprof_bytes",
+                "Total size of the collected profiles in bytes",
+            ),
+            samples: metrics.family(
+                "pyroscope_ebpf_pprof_samples",
+                "Number of samples in the collected profiles",
+            ),
         }
     }
 
@@ -619,6 +626,6 @@ mod tests {
             assert!(why.contains(word), "{why}");
         }
         assert!(health(&taken(1)).message.contains("hostPID"));
-        assert_eq!(health(&taken(0)).message, "samples are taken");
+        assert_eq!(health(&taken(0)).message, "collecting CPU samples");
     }
 }

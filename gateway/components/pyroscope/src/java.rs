@@ -83,7 +83,7 @@ pub struct Arguments {
     /// Temporary directory for async-profiler.
     #[attr(
         default = "/tmp",
-        unused = "async-profiler is not unpacked: it has to be installed"
+        unused = "async-profiler is not bundled and must be installed separately"
     )]
     tmp_dir: String,
     /// Configures the profiler.
@@ -173,9 +173,10 @@ impl ProfilingConfig {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.dist.is_empty() || PathBuf::from(&self.dist).is_absolute() {
-            true => Ok(()),
-            false => Err(ArgumentError::new("dist", "must be an absolute path")),
+        if self.dist.is_empty() || PathBuf::from(&self.dist).is_absolute() {
+            Ok(())
+        } else {
+            Err(ArgumentError::new("dist", "must be an absolute path"))
         }
     }
 
@@ -187,7 +188,7 @@ impl Arguments {
             match pid.parse() {
                 Ok(pid) if processes.iter().any(|(known, _)| *known == pid) => {}
                 Ok(pid) => processes.push((pid, target)),
-                Err(_) => tracing::error!("a target has no process in {PID}: {pid:?}"),
+                Err(_) => tracing::error!("a target has no valid process ID in {PID}: {pid:?}"),
             }
         }
         processes
@@ -256,7 +257,7 @@ impl Component {
         loop {
             match Profiler::find(&self.arguments.dist) {
                 Ok(profiler) => {
-                    self.ctx.report(Health::healthy("measures processes"));
+                    self.ctx.report(Health::healthy("profiling processes"));
                     return Some(profiler);
                 }
                 Err(why) if why != said => {
@@ -294,7 +295,7 @@ impl Recorder<'_> {
             let pause = match recorded {
                 Ok(()) => Duration::ZERO,
                 Err(why) => {
-                    let message = format!("process {pid} cannot be measured: {why}");
+                    let message = format!("failed to profile process {pid}: {why}");
                     if message != said {
                         tracing::error!("{message}");
                         self.ctx.report(Health::unhealthy(message.clone()));
@@ -305,7 +306,7 @@ impl Recorder<'_> {
             };
             if pause.is_zero() && !said.is_empty() {
                 said.clear();
-                self.ctx.report(Health::healthy("measures processes"));
+                self.ctx.report(Health::healthy("profiling processes"));
             }
             let _ = timeout(pause, stop.cancelled()).await;
         }
@@ -338,7 +339,7 @@ impl Recorder<'_> {
         // The next recording waits, because this one is not stored anywhere else.
         let taken = self.outlet.forward(&batch, length, interval, stop).await;
         taken.map_err(|refusal| {
-            format!("a recording is dropped, no component accepted it: {refusal}")
+            format!("dropping a recording because no downstream component accepted it: {refusal}")
         })?;
         self.forwarded.inc();
         Ok(())

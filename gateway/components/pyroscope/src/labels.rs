@@ -35,7 +35,7 @@ pub(super) fn read(text: &str) -> Result<Labels, String> {
     let name = name.trim();
     let is_name = |character: char| is_label(character) || matches!(character, '-' | '/');
     if name.is_empty() {
-        return Err("the name of the service is missing".to_owned());
+        return Err("the service name is missing".to_owned());
     }
     if !name.chars().all(is_name) {
         return Err(format!("{:?} is not a valid service name", cut(name)));

@@ -57,7 +57,7 @@ pub struct Arguments {
     #[block(default)]
     http: HttpServer,
     /// A second server.
-    #[block(unused = "nothing would be served over gRPC")]
+    #[block(unused = "this component has no separate gRPC server")]
     grpc: Option<GrpcServer>,
     /// Configures how the tenant is determined. Without this block, requests have no tenant. Corten
     /// extension.

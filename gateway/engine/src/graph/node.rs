@@ -126,7 +126,7 @@ impl PlannedNode {
         diagnostics.extend(syntax::lint(&self.source, &self.block.body, shadowed));
         for (span, name) in syntax::variables(&self.block.body) {
             if Elsewhere.variable(&name).is_none() {
-                let message = format!("the variable {name} is not set on this machine");
+                let message = format!("the variable {name} is not set on this host");
                 let note = "note: values that depend on it are not checked here";
                 diagnostics.push(Diagnostic::warning(&self.source, span, message).with_note(note));
             }
@@ -143,7 +143,7 @@ impl PlannedNode {
         let mut lacks = false;
         for (span, path) in files.iter().filter(|(_, path)| !path.is_empty()) {
             if let Err(error) = std::fs::File::open(path) {
-                let message = format!("cannot read {path} on this machine: {error}");
+                let message = format!("cannot read {path} on this host: {error}");
                 let note = "note: the component needs this file at run time; values that depend on \
                      its content are not checked here";
                 diagnostics.push(Diagnostic::warning(&self.source, *span, message).with_note(note));

@@ -103,7 +103,7 @@ impl ComponentRegistry {
             let message = if known.reason.is_some() {
                 format!("{name} is an Alloy {what} that is not supported")
             } else {
-                format!("{name} is a {what} of Alloy that Corten does not have yet")
+                format!("{name} is an Alloy {what} that Corten does not have yet")
             };
             let stability = known.stability();
             let note = (stability != Stability::GenerallyAvailable.as_str())

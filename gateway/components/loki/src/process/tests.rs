@@ -708,7 +708,7 @@ fn errors_name_the_invalid_argument() {
         ),
         ("stage.tenant { }", "must be set"),
         ("stage.multiline { firstline = \"\" }", "firstline"),
-        ("stage.nonsense { }", "nonsense"),
+        ("stage.bogus { }", "bogus"),
     ] {
         let error = pipeline(stages).err().unwrap_or_default();
         assert!(error.contains(words), "{stages}: {error}");

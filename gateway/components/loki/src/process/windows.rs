@@ -46,10 +46,12 @@ fn name(
     extracted: &Extracted,
     [drops_invalid, overwrites]: [bool; 2],
 ) -> Option<String> {
-    let mut name = match can_be(key) {
-        true => key.to_owned(),
-        false if drops_invalid => return None,
-        false => sanitize(key),
+    let mut name = if can_be(key) {
+        key.to_owned()
+    } else if drops_invalid {
+        return None;
+    } else {
+        sanitize(key)
     };
     if !overwrites && extracted.get(&name).is_some() {
         name.push_str("_extracted");

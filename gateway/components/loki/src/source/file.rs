@@ -454,7 +454,7 @@ mod tests {
                 .unwrap_err()
         };
         for (text, words) in [
-            ("encoding = \"nonsense\"", "encoding"),
+            ("encoding = \"bogus\"", "encoding"),
             ("on_positions_file_error = \"x\"", "on_positions_file_error"),
             (
                 "file_watch { min_poll_frequency = \"0s\" }",

@@ -397,7 +397,7 @@ mod tests {
                 "must not be empty",
             ),
             (
-                "logs {\nname = \"a\"\nsum {\nvalue = \"nonsense(\"\n}\n}",
+                "logs {\nname = \"a\"\nsum {\nvalue = \"bogus(\"\n}\n}",
                 "expected a value",
             ),
             (

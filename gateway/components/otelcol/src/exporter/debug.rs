@@ -135,7 +135,7 @@ impl Component {
         let outcome = match shown {
             Ok(()) => {
                 if has_failed {
-                    self.ctx.report(Health::healthy("writes"));
+                    self.ctx.report(Health::healthy("writing output"));
                 }
                 Outcome::Delivered
             }

@@ -443,7 +443,7 @@ const PORT: u16 = 443;
 
 /// Parses a gRPC endpoint. An `http` or `https` scheme takes precedence over `tls.insecure`.
 fn destination(endpoint: &str, insecure: bool) -> Result<Uri, String> {
-    let fault = |why: &str| format!("client.endpoint: {endpoint:?} {why}: write host:port");
+    let fault = |why: &str| format!("client.endpoint: {endpoint:?} {why}: expected host:port");
     let (scheme, rest) = match endpoint.split_once("://") {
         Some(("http", rest)) => ("http", rest),
         Some(("https", rest)) => ("https", rest),
@@ -506,7 +506,7 @@ mod tests {
             match expected {
                 Some(expected) => assert_eq!(found.unwrap(), expected, "{endpoint}"),
                 None => assert!(
-                    found.unwrap_err().ends_with("write host:port"),
+                    found.unwrap_err().ends_with("expected host:port"),
                     "{endpoint}"
                 ),
             }

@@ -526,7 +526,7 @@ fn url(arguments: &Arguments, signal: Signal) -> Result<Uri, String> {
         let slash = if text.ends_with('/') { "" } else { "/" };
         text = format!("{text}{slash}v1/{signal}");
     }
-    let fault = |why: &str| format!("{argument} {why}: write http://host:port or https://host");
+    let fault = |why: &str| format!("{argument} {why}: expected http://host:port or https://host");
     let uri: Uri = text.parse().map_err(|_| fault("is not a valid URL"))?;
     if !matches!(uri.scheme_str(), Some("http" | "https")) {
         return Err(fault("has an unsupported scheme"));

@@ -195,18 +195,17 @@ impl Component {
             written,
             dropped,
         } = converted;
-        let mut staged = match body.is_empty() {
-            true => Staged::nothing(),
-            false => {
-                // The source's reservation only covers the original request.
-                let memory = self.ctx.services().memory();
-                let reservation = memory
-                    .reserve(body.len() as u64)
-                    .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?;
-                batch.context.reservation = Some(Arc::new(reservation));
-                batch.payload = Payload::Prometheus(Prometheus::new(body.into(), written));
-                self.outputs.consume(batch).await?
-            }
+        let mut staged = if body.is_empty() {
+            Staged::nothing()
+        } else {
+            // The source's reservation only covers the original request.
+            let memory = self.ctx.services().memory();
+            let reservation = memory
+                .reserve(body.len() as u64)
+                .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?;
+            batch.context.reservation = Some(Arc::new(reservation));
+            batch.payload = Payload::Prometheus(Prometheus::new(body.into(), written));
+            self.outputs.consume(batch).await?
         };
         transaction.commit();
         staged.effects.add(&self.forwarded, written.items());

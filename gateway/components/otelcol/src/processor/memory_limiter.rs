@@ -232,7 +232,9 @@ fn admit(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result<(), R
     }
     if own > threshold {
         // The batch alone exceeds the limit, so a retry could never succeed.
-        let message = format!("memory limit: {own} bytes in one request, {threshold} allowed");
+        let message = format!(
+            "memory limit exceeded: the request needs {own} bytes, and the limit is {threshold}"
+        );
         return Err(Refusal {
             kind: RefusalKind::TooLarge,
             reason: "too_large",
@@ -240,7 +242,8 @@ fn admit(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result<(), R
         });
     }
     let retry_after = arguments.check_interval.max(Refusal::RETRY_AFTER);
-    let message = format!("memory limit: {used} bytes in use, {threshold} allowed");
+    let message =
+        format!("memory limit exceeded: {used} bytes are in use, and the limit is {threshold}");
     let kind = RefusalKind::Unavailable { retry_after };
     Err(Refusal {
         kind,

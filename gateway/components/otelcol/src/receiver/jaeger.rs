@@ -149,13 +149,14 @@ impl Protocols {
             thrift_compact,
         } = self;
         let is_none = grpc.is_none() && thrift_http.is_none();
-        match is_none && thrift_binary.is_none() && thrift_compact.is_none() {
-            true => Err(
+        if is_none && thrift_binary.is_none() && thrift_compact.is_none() {
+            Err(
                 "at least one protocol must be enabled: grpc, thrift_http, thrift_binary or \
                          thrift_compact"
                     .to_owned(),
-            ),
-            false => Ok(()),
+            )
+        } else {
+            Ok(())
         }
     }
 }

@@ -46,7 +46,10 @@ pub struct Arguments {
     )]
     directory_permissions: String,
     /// Whether to call `fsync` after each write.
-    #[attr(default = false, unused = "the WAL always syncs what it acknowledges")]
+    #[attr(
+        default = false,
+        unused = "the WAL always syncs data before acknowledging it"
+    )]
     fsync: bool,
     /// How long to wait for the file lock.
     #[attr(default = "1s", unused = "queues do not have their own files to lock")]

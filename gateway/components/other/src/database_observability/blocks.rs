@@ -158,7 +158,7 @@ pub(super) fn check_ratio(ratio: f64) -> Result<(), ArgumentError> {
     } else {
         Err(ArgumentError::new(
             "per_collect_ratio",
-            "must be above 0, and 1 at most",
+            "must be greater than 0 and at most 1",
         ))
     }
 }

@@ -473,7 +473,7 @@ mod tests {
             ),
             (
                 "explain_plans { per_collect_ratio = 2 }",
-                "must be above 0, and 1 at most",
+                "must be greater than 0 and at most 1",
             ),
             (
                 "cloud_provider {\naws {\narn = \"a\"\n}\ngcp {\nconnection_name = \"b\"\n}\n}",

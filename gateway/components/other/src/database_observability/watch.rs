@@ -151,7 +151,7 @@ impl<O: Observer> Watch<O> {
             }
             if !owned.contains(&true) {
                 self.ctx
-                    .report(Health::healthy("other nodes watch the databases"));
+                    .report(Health::healthy("other cluster nodes monitor the databases"));
             }
             share.changed().await;
         }
@@ -247,7 +247,7 @@ impl<O: Observer> Watch<O> {
         };
         if changed {
             self.ctx.report(if failures.is_empty() {
-                Health::healthy("watches the database")
+                Health::healthy("monitoring the database")
             } else {
                 let some = failures.iter().take(SHOWN);
                 let some =
@@ -350,7 +350,7 @@ mod tests {
 
     impl Observer for Toy {
         async fn identify(&self) -> Result<Identity, String> {
-            Err("nobody is there".to_owned())
+            Err("connection refused".to_owned())
         }
 
         async fn run(&self, _: &Identity, _: EventSender) {}

@@ -371,7 +371,7 @@ impl Service {
             "/-/ready" => plain(StatusCode::OK, "ready"),
             _ => plain(
                 StatusCode::NOT_FOUND,
-                "no such path, data goes to /collect\n",
+                "no such path; send data to /collect\n",
             ),
         }
     }

@@ -59,7 +59,7 @@ impl<T: Clone + Default + PartialEq> Kept<T> {
             };
             match fetched {
                 Ok(value) => {
-                    self.ctx.report(Health::healthy("fetched"));
+                    self.ctx.report(Health::healthy("fetched the value"));
                     if self.get() != value {
                         self.set(value);
                         self.ctx.publish(&exports());

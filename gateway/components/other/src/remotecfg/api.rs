@@ -140,7 +140,7 @@ fn failure(status: StatusCode, body: &[u8]) -> String {
     let advice = match status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ": check the credentials",
         StatusCode::NOT_FOUND | StatusCode::UNSUPPORTED_MEDIA_TYPE => {
-            ": check that url leads to a server of the alloy-remote-config API"
+            ": check that url points to an alloy-remote-config API server"
         }
         _ => "",
     };
@@ -158,8 +158,8 @@ mod tests {
             (
                 404,
                 r#"{"code":"not_found","message":"no such collector"}"#,
-                "answers 404 Not Found (not_found: no such collector): check that url leads to a \
-                 server of the alloy-remote-config API",
+                "answers 404 Not Found (not_found: no such collector): check that url points to \
+                 an alloy-remote-config API server",
             ),
             (500, "<html>", "answers 500 Internal Server Error"),
         ] {

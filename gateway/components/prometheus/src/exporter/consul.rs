@@ -113,9 +113,10 @@ impl Arguments {
     }
 
     fn url(&self) -> String {
-        match self.server.contains("://") {
-            true => self.server.clone(),
-            false => format!("http://{}", self.server),
+        if self.server.contains("://") {
+            self.server.clone()
+        } else {
+            format!("http://{}", self.server)
         }
     }
 

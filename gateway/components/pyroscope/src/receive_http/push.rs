@@ -112,7 +112,7 @@ impl PushReader<'_> {
         // Reserve the request size twice: for the strings and for the decoded profiles.
         self.hold(objects * JSON_BYTES + 2 * request.len() as u64)?;
         let request: JsonRequest = serde_json::from_slice(request).map_err(|error| {
-            let message = format!("the push request is not JSON of Pyroscope's form: {error}");
+            let message = format!("the push request is not valid Pyroscope JSON: {error}");
             Refusal::invalid("malformed", message)
         })?;
         for JsonSeries { labels, samples } in request.series.unwrap_or_default() {
@@ -326,7 +326,7 @@ mod tests {
     #[test]
     fn refuses_malformed_requests() {
         for (form, body, words) in [
-            (PushEncoding::Json, &b"["[..], "not JSON"),
+            (PushEncoding::Json, &b"["[..], "not valid Pyroscope JSON"),
             (
                 PushEncoding::Json,
                 br#"{"series": 1}"#,

@@ -84,7 +84,7 @@ impl Job {
             lost: counter(
                 ctx,
                 "corten_scrape_dropped_profiles",
-                "Profiles that no component accepted before the next was due",
+                "Number of profiles dropped because no downstream component accepted them before the next scrape",
             ),
         }
     }
@@ -98,7 +98,7 @@ impl Job {
         if head.status.is_success() {
             Ok(body)
         } else {
-            Err(format!("it answered {}", head.status).into())
+            Err(format!("server returned HTTP status {}", head.status).into())
         }
     }
 }
@@ -198,7 +198,7 @@ impl Scraper for Job {
             Err(refusal) => {
                 self.lost.inc();
                 let (component, url) = (self.ctx.id(), &target.url);
-                tracing::error!(%component, %url, "a profile is dropped, no component accepted it: {refusal}");
+                tracing::error!(%component, %url, "dropping a profile because no downstream component accepted it: {refusal}");
             }
         }
         length

@@ -330,9 +330,10 @@ fn descriptor(text: &str, is_encrypted: bool, sid: Option<&str>) -> Result<Strin
 
 /// Rejects characters that would change the structure of a descriptor.
 fn plain(name: &str) -> Result<&str, SourceError> {
-    match name.contains(['(', ')', '=', '"', ' ']) {
-        true => Err(SourceError::SpecialCharacter),
-        false => Ok(name),
+    if name.contains(['(', ')', '=', '"', ' ']) {
+        Err(SourceError::SpecialCharacter)
+    } else {
+        Ok(name)
     }
 }
 

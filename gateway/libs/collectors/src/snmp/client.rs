@@ -116,9 +116,10 @@ impl DeviceAddress {
         let transport = if self.is_tcp {
             TcpTransport::connect(address).await.map(Into::into)
         } else {
-            let any: SocketAddr = match address.is_ipv4() {
-                true => (Ipv4Addr::UNSPECIFIED, 0).into(),
-                false => (Ipv6Addr::UNSPECIFIED, 0).into(),
+            let any: SocketAddr = if address.is_ipv4() {
+                (Ipv4Addr::UNSPECIFIED, 0).into()
+            } else {
+                (Ipv6Addr::UNSPECIFIED, 0).into()
             };
             let socket = UdpTransport::bind(any.to_string()).await;
             let device = socket.and_then(|socket| socket.handle(address));

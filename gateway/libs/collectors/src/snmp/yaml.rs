@@ -22,10 +22,12 @@ impl<'a> Node<'a> {
     }
 
     fn inner(&self, value: &'a Value, place: &str) -> Self {
-        let place = match self.place.is_empty() {
-            true => place.to_owned(),
-            false if place.starts_with('[') => format!("{}{place}", self.place),
-            false => format!("{}.{place}", self.place),
+        let place = if self.place.is_empty() {
+            place.to_owned()
+        } else if place.starts_with('[') {
+            format!("{}{place}", self.place)
+        } else {
+            format!("{}.{place}", self.place)
         };
         Self { value, place }
     }

@@ -513,12 +513,13 @@ fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<
     let endpoint = url(converter, settings, "80", "");
     client.set(
         "endpoint",
-        match grpc {
+        if grpc {
             // gRPC endpoints have no scheme.
-            true => endpoint
+            endpoint
                 .replacen("http://", "", 1)
-                .replacen("https://", "", 1),
-            false => endpoint,
+                .replacen("https://", "", 1)
+        } else {
+            endpoint
         },
     );
     headers(converter, settings, &mut client);

@@ -155,9 +155,10 @@ fn applied(text: &str) -> String {
             None => format!("-{name}"),
         })
         .collect();
-    match changes.is_empty() {
-        true => "nothing".to_owned(),
-        false => changes.join(" "),
+    if changes.is_empty() {
+        "nothing".to_owned()
+    } else {
+        changes.join(" ")
     }
 }
 

@@ -147,12 +147,13 @@ fn check_name(name: &str) -> Result<(), String> {
         && name
             .bytes()
             .all(|byte| is_letter(byte) || byte.is_ascii_digit());
-    match is_good {
-        true => Ok(()),
-        false => Err(format!(
+    if is_good {
+        Ok(())
+    } else {
+        Err(format!(
             "invalid label name {name:?}: only letters, digits and underscores are allowed, \
              and it must not start with a digit"
-        )),
+        ))
     }
 }
 

@@ -205,7 +205,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let access = Access::usual();
-        let elsewhere = "another node of the cluster writes the configuration";
+        let elsewhere = "another cluster node is syncing the configuration";
         Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
     }
 }
@@ -259,7 +259,7 @@ impl Component {
                     }
                     continue;
                 }
-                _ = tasks.join_next() => return Err("a watch of the cluster has ended".into()),
+                _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".into()),
             };
             resources.retain(|_, resource| {
                 let place = join("", namespace(kube::Resource::meta(&**resource)));
@@ -276,7 +276,7 @@ impl Component {
             }
             // Writing without the resources that use an unread reference would remove valid routes.
             if let Some(why) = references.unanswered() {
-                let why = format!("nothing is written for now: {why}");
+                let why = format!("skipping the Alertmanager configuration update: {why}");
                 self.ctx.report(Health::unhealthy(why));
                 board.changed().await;
                 continue;
@@ -342,7 +342,7 @@ impl Component {
         let broken = broken.map(|(place, why)| format!("AlertmanagerConfig {place}: {why}"));
         self.ctx.report(match problem.or(broken) {
             Some(problem) => Health::unhealthy(problem),
-            None => Health::healthy(format!("{} resources are written", merged.count)),
+            None => Health::healthy(format!("synced {} resources", merged.count)),
         });
     }
 }

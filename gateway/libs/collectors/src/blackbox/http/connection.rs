@@ -141,9 +141,10 @@ impl Dialer<'_> {
         let (stream, handshake) = if !is_secure {
             (stream, None)
         } else {
-            let protocols: &[&str] = match self.offers_http2 {
-                true => &["h2", "http/1.1"],
-                false => &["http/1.1"],
+            let protocols: &[&str] = if self.offers_http2 {
+                &["h2", "http/1.1"]
+            } else {
+                &["http/1.1"]
             };
             let (stream, handshake) = encrypt(stream, self.tls, name, protocols, report).await?;
             (Box::new(stream) as Stream, Some(handshake))

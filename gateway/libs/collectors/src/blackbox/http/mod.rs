@@ -172,9 +172,10 @@ impl HttpSettings {
 
     async fn first(&self, target: &str, report: &mut Report) -> Result<NextRequest, HttpError> {
         let has_scheme = target.starts_with("http://") || target.starts_with("https://");
-        let target = match has_scheme {
-            true => target.to_owned(),
-            false => format!("http://{target}"),
+        let target = if has_scheme {
+            target.to_owned()
+        } else {
+            format!("http://{target}")
         };
         let mut url: Url = target.parse().map_err(HttpError::Target)?;
         let host = bare_host(&url);

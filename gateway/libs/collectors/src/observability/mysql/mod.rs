@@ -150,10 +150,11 @@ impl ObservedServer {
 impl Observer for ObservedServer {
     async fn identify(&self) -> Result<Identity, ObserveError> {
         let asked = self.server.run_query(|connection| {
-            let id = match is_mariadb(connection) {
+            let id = if is_mariadb(connection) {
                 // MariaDB has no server UUID.
-                true => "concat(@@server_id, '-', @@port)",
-                false => "@@server_uuid",
+                "concat(@@server_id, '-', @@port)"
+            } else {
+                "@@server_uuid"
             };
             format!("SELECT {id}, @@hostname, version()")
         });

@@ -49,10 +49,11 @@ impl Clock {
     /// SQL condition for statements that ended since `last`.
     fn since(self, last: Self) -> String {
         let now = self.picoseconds();
-        let begin = match self.uptime < last.uptime {
+        let begin = if self.uptime < last.uptime {
             // The server has restarted.
-            true => 0,
-            false => last.picoseconds(),
+            0
+        } else {
+            last.picoseconds()
         };
         let both = if begin <= now { "AND" } else { "OR" };
         format!("(s.timer_end > {begin} {both} s.timer_end <= {now})")

@@ -312,7 +312,7 @@ fn part(
     let intervals = spec.mute_time_intervals.iter();
     let intervals: BTreeSet<&str> = intervals.map(|it| it.name.as_str()).collect();
     if intervals.len() < spec.mute_time_intervals.len() || intervals.contains("") {
-        return Err("each time interval needs a name of its own".into());
+        return Err("each time interval must have a unique name".into());
     }
     if route.receiver.is_empty() {
         return Err("the route needs a receiver".into());
