@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 
-use corten::relabel::{Action, Rule, Rules, Scratch, Settings};
+use corten::relabel::{RelabelAction, RelabelRule, RelabelRules, RelabelScratch, RuleSettings};
 use criterion::{Criterion, criterion_group, criterion_main};
 use protos::prometheus::LabelSet;
 
@@ -32,49 +32,55 @@ fn labels() -> LabelSet {
     .collect()
 }
 
-fn rule(settings: Settings) -> Rule {
-    Rule::new(settings).expect("a good rule")
+fn rule(settings: RuleSettings) -> RelabelRule {
+    RelabelRule::new(settings).expect("a good rule")
 }
 
-fn of(action: Action, sources: &[&str], regex: &str, target: &str, replacement: &str) -> Rule {
-    rule(Settings {
+fn of(
+    action: RelabelAction,
+    sources: &[&str],
+    regex: &str,
+    target: &str,
+    replacement: &str,
+) -> RelabelRule {
+    rule(RuleSettings {
         action,
         source_labels: sources.iter().map(|&source| source.to_owned()).collect(),
         regex: regex.to_owned(),
         target_label: target.to_owned(),
         replacement: replacement.to_owned(),
-        modulus: u64::from(action == Action::HashMod) * 16,
-        ..Settings::default()
+        modulus: u64::from(action == RelabelAction::HashMod) * 16,
+        ..RuleSettings::default()
     })
 }
 
-fn job() -> Vec<Rule> {
+fn job() -> Vec<RelabelRule> {
     const SCRAPE: &str = "__meta_kubernetes_pod_annotation_prometheus_io_scrape";
     const PORT: &str = "__meta_kubernetes_pod_annotation_prometheus_io_port";
     vec![
-        of(Action::Keep, &[SCRAPE], "true", "", "$1"),
+        of(RelabelAction::Keep, &[SCRAPE], "true", "", "$1"),
         of(
-            Action::Replace,
+            RelabelAction::Replace,
             &["__address__", PORT],
             r"([^:]+)(?::\d+)?;(\d+)",
             "__address__",
             "$1:$2",
         ),
         of(
-            Action::LabelMap,
+            RelabelAction::LabelMap,
             &[],
             "__meta_kubernetes_pod_label_(.+)",
             "",
             "$1",
         ),
         of(
-            Action::Replace,
+            RelabelAction::Replace,
             &["__meta_kubernetes_namespace"],
             "(.*)",
             "namespace",
             "$1",
         ),
-        of(Action::LabelDrop, &[], "__meta_.*", "", "$1"),
+        of(RelabelAction::LabelDrop, &[], "__meta_.*", "", "$1"),
     ]
 }
 
@@ -82,12 +88,18 @@ fn relabel(criterion: &mut Criterion) {
     let cases = [
         (
             "replace, default pattern",
-            vec![of(Action::Replace, &["job"], "(.*)", "service", "$1")],
+            vec![of(
+                RelabelAction::Replace,
+                &["job"],
+                "(.*)",
+                "service",
+                "$1",
+            )],
         ),
         (
             "replace, groups",
             vec![of(
-                Action::Replace,
+                RelabelAction::Replace,
                 &["__address__"],
                 r"(.*):(\d+)",
                 "port",
@@ -96,16 +108,22 @@ fn relabel(criterion: &mut Criterion) {
         ),
         (
             "keep",
-            vec![of(Action::Keep, &["env"], "prod|staging", "", "$1")],
+            vec![of(RelabelAction::Keep, &["env"], "prod|staging", "", "$1")],
         ),
         (
             "hashmod",
-            vec![of(Action::HashMod, &["__address__"], "(.*)", "shard", "$1")],
+            vec![of(
+                RelabelAction::HashMod,
+                &["__address__"],
+                "(.*)",
+                "shard",
+                "$1",
+            )],
         ),
         (
             "labelmap",
             vec![of(
-                Action::LabelMap,
+                RelabelAction::LabelMap,
                 &[],
                 "__meta_kubernetes_pod_label_(.+)",
                 "",
@@ -114,15 +132,15 @@ fn relabel(criterion: &mut Criterion) {
         ),
         (
             "labeldrop",
-            vec![of(Action::LabelDrop, &[], "__meta_.*", "", "$1")],
+            vec![of(RelabelAction::LabelDrop, &[], "__meta_.*", "", "$1")],
         ),
         ("five rules of a job", job()),
     ];
     let labels = labels();
-    let mut scratch = Scratch::default();
+    let mut scratch = RelabelScratch::default();
     let mut set = LabelSet::new();
     for (name, rules) in cases {
-        let rules = Rules::new(rules);
+        let rules = RelabelRules::new(rules);
         criterion.bench_function(name, |bench| {
             bench.iter(|| {
                 set.clone_from(&labels);

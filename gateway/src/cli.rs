@@ -430,7 +430,7 @@ pub struct ValidateOptions {
 
     /// Output format
     #[arg(long, default_value = "text")]
-    pub output: Output,
+    pub output: OutputFormat,
 
     /// Report whether each component is the same as in Alloy, better, different or missing
     #[arg(long, conflicts_with = "output")]
@@ -439,7 +439,7 @@ pub struct ValidateOptions {
 
 /// Output formats of `validate` and `wal`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Output {
+pub enum OutputFormat {
     /// Human-readable text
     Text,
     /// JSON

@@ -19,7 +19,7 @@ fn main() -> ExitCode {
         Command::Run(options) => corten::commands::run(*options, &cli.warnings),
         Command::Validate(options) => corten::commands::validate(&options, &cli.warnings),
         Command::Test(options) => corten::commands::test(&options),
-        Command::Rehearse => corten::commands::rehearse(),
+        Command::Rehearse => corten::commands::run_trial(),
         Command::Fmt(options) => corten::commands::fmt(&options),
         Command::Convert(options) => corten::commands::convert(&options),
         Command::Compare(options) => corten::commands::compare(&options),

@@ -23,7 +23,7 @@ const KILLS: u32 = 6;
 /// The highest count of each series, by labels and start time.
 type Counts = Arc<Mutex<HashMap<String, i64>>>;
 
-async fn take(State(counts): State<Counts>, body: Bytes) {
+async fn receive(State(counts): State<Counts>, body: Bytes) {
     let request = ExportMetricsServiceRequest::decode(body).unwrap();
     let mut counts = counts.lock().unwrap();
     for resource in request.resource_metrics {
@@ -61,7 +61,7 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
     let counts = Counts::default();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let backend = listener.local_addr().unwrap();
-    let router = Router::new().route("/v1/metrics", post(take));
+    let router = Router::new().route("/v1/metrics", post(receive));
     let router = router.with_state(counts.clone());
     tokio::spawn(async move { axum::serve(listener, router).await });
     let receiver = free_address().to_string();

@@ -623,7 +623,7 @@ async fn all_pages_render_without_secrets() {
     }
     let address = gateway.admin.to_string();
     let host = format!("Host: {address}");
-    let page = ask(&address, &["GET / HTTP/1.1", &host]);
+    let page = send_request(&address, &["GET / HTTP/1.1", &host]);
     let head = page.split("\r\n\r\n").next().unwrap();
     assert!(
         head.contains("content-security-policy: default-src 'none'"),
@@ -636,7 +636,7 @@ async fn all_pages_render_without_secrets() {
         (&*format!("http://{address}"), " 303 "),
     ] {
         let origin = format!("Origin: {origin}");
-        let answer = ask(&address, &[post, &host, &origin, "Content-Length: 0"]);
+        let answer = send_request(&address, &[post, &host, &origin, "Content-Length: 0"]);
         assert!(
             answer.lines().next().unwrap().contains(expected),
             "{origin}: {answer}"
@@ -676,7 +676,7 @@ async fn second_signal_does_not_wait_for_requests_in_flight() {
 }
 
 /// Sends a request made of these lines, and returns the raw response.
-fn ask(address: &str, lines: &[&str]) -> String {
+fn send_request(address: &str, lines: &[&str]) -> String {
     let mut stream = std::net::TcpStream::connect(address).unwrap();
     let request = format!("{}\r\nConnection: close\r\n\r\n", lines.join("\r\n"));
     stream.write_all(request.as_bytes()).unwrap();
@@ -868,7 +868,7 @@ async fn cross_site_request_cannot_reload() {
     let host = format!("Host: {admin}");
     for site in ["cross-site", "same-site"] {
         let site = format!("Sec-Fetch-Site: {site}");
-        let answer = ask(&admin, &["GET /-/reload HTTP/1.1", &host, &site]);
+        let answer = send_request(&admin, &["GET /-/reload HTTP/1.1", &host, &site]);
         assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
     }
     assert_eq!(gateway.get("/-/reload").await.0, 200);
@@ -877,7 +877,7 @@ async fn cross_site_request_cannot_reload() {
     let port = free_address().port();
     let gateway = Gateway::start_at(&format!(":{port}")).await;
     let admin = gateway.admin.to_string();
-    let answer = ask(&admin, &["GET /-/reload HTTP/1.1", "Host: gateway"]);
+    let answer = send_request(&admin, &["GET /-/reload HTTP/1.1", "Host: gateway"]);
     assert!(answer.starts_with("HTTP/1.1 405"), "{answer}");
     assert!(answer.contains("allow: POST"), "{answer}");
     assert!(answer.contains("reload with POST"), "{answer}");
@@ -886,10 +886,10 @@ async fn cross_site_request_cannot_reload() {
         "Host: gateway",
         "Content-Length: 0",
     ];
-    let answer = ask(&admin, &post);
+    let answer = send_request(&admin, &post);
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     let origin = "Origin: http://evil.example";
-    let answer = ask(&admin, &[post[0], post[1], post[2], origin]);
+    let answer = send_request(&admin, &[post[0], post[1], post[2], origin]);
     assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
 }
 

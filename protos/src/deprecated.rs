@@ -25,6 +25,30 @@ pub type Reason = crate::WireErrorKind;
 #[deprecated = "renamed to `SentDeltas`"]
 pub type Parts = crate::SentDeltas;
 
+/// Former name of [`LatestPoints`](crate::LatestPoints).
+#[deprecated = "renamed to `LatestPoints`"]
+pub type Latest = crate::LatestPoints;
+
+/// Former name of [`StartTimePolicy`](crate::StartTimePolicy).
+#[deprecated = "renamed to `StartTimePolicy`"]
+pub type Begin = crate::StartTimePolicy;
+
+/// Former name of [`StartTimes`](crate::StartTimes).
+#[deprecated = "renamed to `StartTimes`"]
+pub type Starts = crate::StartTimes;
+
+/// Former name of [`FirstPointPolicy`](crate::FirstPointPolicy).
+#[deprecated = "renamed to `FirstPointPolicy`"]
+pub type First = crate::FirstPointPolicy;
+
+/// Former name of [`DeltaState`](crate::DeltaState).
+#[deprecated = "renamed to `DeltaState`"]
+pub type Deltas = crate::DeltaState;
+
+/// Former name of [`RunningTotals`](crate::RunningTotals).
+#[deprecated = "renamed to `RunningTotals`"]
+pub type Totals = crate::RunningTotals;
+
 pub(crate) mod from_otlp {
     #[deprecated = "renamed to `OutputLimitError`"]
     pub use crate::prometheus::from_otlp::OutputLimitError as TooLarge;

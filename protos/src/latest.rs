@@ -12,7 +12,7 @@ pub(crate) type Identity = Box<[u8]>;
 
 /// The latest encoded data points, by resource, scope, metric and attributes.
 #[derive(Debug, Default)]
-pub struct Latest {
+pub struct LatestPoints {
     resources: IndexMap<Identity, PointGroup<PointGroup<LatestSeries>>>,
 }
 
@@ -42,7 +42,7 @@ struct LatestPoint {
     message: Box<[u8]>,
 }
 
-impl Latest {
+impl LatestPoints {
     /// Adds the points of metrics request number `request`. Calls `passed` with the request number
     /// of each superseded point.
     pub fn take(&mut self, request: usize, body: &[u8], mut passed: impl FnMut(usize)) {
@@ -238,7 +238,7 @@ mod tests {
         #[test]
         fn latest_point_of_each_series_is_kept(requests in prop::collection::vec(arbitrary::metrics(), 1..4)) {
             let bodies: Vec<bytes::Bytes> = requests.iter().map(|request| request.encode_to_vec().into()).collect();
-            let mut latest = Latest::default();
+            let mut latest = LatestPoints::default();
             let mut passed = 0;
             for (number, body) in bodies.iter().enumerate() {
                 latest.take(number, body, |_| passed += 1);

@@ -68,7 +68,7 @@ pub use check::check;
 pub use deprecated::*;
 pub use error::{WireError, WireErrorKind};
 pub use field::{Field, Fields, Value};
-pub use latest::Latest;
+pub use latest::LatestPoints;
 pub use log::LogRecord;
 pub use merge::merge;
 pub use metric::{DataPoint, Metric, MetricKind};
@@ -76,10 +76,10 @@ pub use outline::Grain;
 pub use resource::{Resource, Scope, count_items, resource_attribute, resources};
 pub use signal::{ParseSignalError, Signal};
 pub use span::{Span, SpanHead};
-pub use split::{Part, split, split_bytes, split_items};
+pub use split::{SplitPart, split, split_bytes, split_items};
 pub use temporality::{
-    AppliedDeltas, Begin, Converted, Deltas, ExpiringState, First, SentDeltas, Starts, Totals,
-    UndoableState, totals,
+    AppliedDeltas, Converted, DeltaState, ExpiringState, FirstPointPolicy, RunningTotals,
+    SentDeltas, StartTimePolicy, StartTimes, UndoableState, totals,
 };
 pub use translate::{FormatError, Translated};
 

@@ -16,7 +16,7 @@ use crate::{Signal, count_items};
 
 /// One part of a split request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Part {
+pub struct SplitPart {
     /// The part's key, or its index starting at 0.
     pub bucket: u64,
     /// Log records, data points or spans in it.
@@ -36,7 +36,7 @@ pub fn split<'a>(
     body: &'a Bytes,
     grain: Grain,
     mut key: impl FnMut(&'a [u8]) -> u64,
-) -> Vec<Part> {
+) -> Vec<SplitPart> {
     let mut outline = RequestOutline::new(signal, body, grain, &mut key);
     // A stable sort preserves item order within each part.
     outline.leaves.sort_by_key(|leaf| leaf.bucket);
@@ -45,7 +45,7 @@ pub fn split<'a>(
 
 /// Splits a request into parts of at most `items_max` log records, data points or spans. A metric
 /// may be split between points.
-pub fn split_items(signal: Signal, body: &Bytes, items_max: NonZeroU64) -> Vec<Part> {
+pub fn split_items(signal: Signal, body: &Bytes, items_max: NonZeroU64) -> Vec<SplitPart> {
     let mut items = 0;
     let outline = RequestOutline::new(signal, body, Grain::Item, &mut |_| {
         items += 1;
@@ -56,7 +56,7 @@ pub fn split_items(signal: Signal, body: &Bytes, items_max: NonZeroU64) -> Vec<P
 
 /// Greedily splits a request into parts of at most `bytes_max` bytes. A part with a single item may
 /// be larger.
-pub fn split_bytes(signal: Signal, body: &Bytes, bytes_max: usize) -> Vec<Part> {
+pub fn split_bytes(signal: Signal, body: &Bytes, bytes_max: usize) -> Vec<SplitPart> {
     let mut outline = RequestOutline::new(signal, body, Grain::Item, &mut |_| 0);
     if body.len() <= bytes_max {
         return parts(signal, body, &outline);
@@ -83,9 +83,9 @@ pub fn split_bytes(signal: Signal, body: &Bytes, bytes_max: usize) -> Vec<Part> 
 }
 
 /// Builds one part per run of leaves in the same bucket. A single part is the original request.
-fn parts(signal: Signal, body: &Bytes, outline: &RequestOutline<'_>) -> Vec<Part> {
+fn parts(signal: Signal, body: &Bytes, outline: &RequestOutline<'_>) -> Vec<SplitPart> {
     match (outline.leaves.first(), outline.leaves.last()) {
-        (Some(first), Some(last)) if first.bucket == last.bucket => vec![Part {
+        (Some(first), Some(last)) if first.bucket == last.bucket => vec![SplitPart {
             bucket: first.bucket,
             items: count_items(signal, body),
             body: body.clone(),
@@ -94,14 +94,14 @@ fn parts(signal: Signal, body: &Bytes, outline: &RequestOutline<'_>) -> Vec<Part
     }
 }
 
-fn assemble(signal: Signal, outline: &RequestOutline<'_>) -> Vec<Part> {
+fn assemble(signal: Signal, outline: &RequestOutline<'_>) -> Vec<SplitPart> {
     outline
         .leaves
         .chunk_by(|one, next| one.bucket == next.bucket)
         .map(|leaves| {
             let body = outline.assemble(leaves);
             let items = count_items(signal, &body);
-            Part {
+            SplitPart {
                 bucket: leaves[0].bucket,
                 items,
                 body,

@@ -545,7 +545,7 @@ mod tests {
         }
     }
 
-    fn show(attributes: &[KeyValue]) -> String {
+    fn render(attributes: &[KeyValue]) -> String {
         let shown = attributes.iter().map(|found| {
             let value = found.value.as_ref().and_then(|value| value.value.as_ref());
             format!("{}={}", found.key, value.map(text_of).unwrap_or_default())
@@ -558,14 +558,14 @@ mod tests {
         let request = ExportLogsServiceRequest::decode(body).unwrap();
         let mut found = Vec::new();
         for resource in request.resource_logs {
-            let place = show(&resource.resource.unwrap().attributes);
+            let place = render(&resource.resource.unwrap().attributes);
             for record in resource
                 .scope_logs
                 .into_iter()
                 .flat_map(|scope| scope.log_records)
             {
                 let body = record.body.unwrap().value.unwrap();
-                let (time, fields) = (record.time_unix_nano, show(&record.attributes));
+                let (time, fields) = (record.time_unix_nano, render(&record.attributes));
                 assert_eq!(record.observed_time_unix_nano, 9);
                 found.push(format!("{place}|{time}|{}|{fields}", text_of(&body)));
             }
@@ -624,7 +624,7 @@ mod tests {
             format!(
                 "{}{{{}}}={value:?}@{time}",
                 metric.name,
-                show(&point.attributes)
+                render(&point.attributes)
             )
         });
         assert_eq!(

@@ -7,9 +7,9 @@ mod totals;
 
 use std::collections::BTreeMap;
 
-pub use deltas::{Deltas, First, SentDeltas};
-pub use starts::{Begin, Starts};
-pub use totals::{AppliedDeltas, Totals};
+pub use deltas::{DeltaState, FirstPointPolicy, SentDeltas};
+pub use starts::{StartTimePolicy, StartTimes};
+pub use totals::{AppliedDeltas, RunningTotals};
 
 use crate::edit::edit;
 use crate::field::{Fields, write_bytes, write_varint};

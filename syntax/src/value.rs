@@ -19,7 +19,7 @@ use std::fmt;
 use std::sync::Arc;
 
 pub use capsule::{Capsule, CapsuleValue};
-pub(crate) use convert::Step;
+pub(crate) use convert::PathSegment;
 pub use convert::{FromValue, ToValue, ValueError, from_capsule};
 pub use number::Number;
 pub use object::Object;

@@ -7,11 +7,11 @@
 //! restart.
 
 mod account;
-mod halt;
+mod forecast;
 mod history;
-mod outlook;
-mod setback;
-mod speed;
+mod pause;
+mod rates;
+mod retryable_failure;
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet, btree_map::Entry},
@@ -26,14 +26,17 @@ use prometheus_client::{
 };
 
 pub use self::{
-    account::{Account, QueueBacklog},
-    halt::{Halted, ManualPause, PauseError},
-    history::{INTERVAL, Row, Totals},
-    outlook::FillForecast,
-    setback::RetryableFailure,
-    speed::Speed,
+    account::{LedgerAccount, QueueBacklog},
+    forecast::FillForecast,
+    history::{HistorySample, INTERVAL, SignalTotals},
+    pause::{Halted, ManualPause, PauseError},
+    rates::DeliveryRate,
+    retryable_failure::RetryableFailure,
 };
-use self::{halt::Halts, history::History, setback::RetryableFailures, speed::DeliveryRates};
+use self::{
+    history::LedgerHistory, pause::PauseStore, rates::DeliveryRates,
+    retryable_failure::RetryableFailures,
+};
 use crate::{
     batch::{QueueKey, Signal, Tenant, dead_letters_of},
     telemetry::Metrics,
@@ -80,32 +83,32 @@ impl Outcome {
 /// The item counters of the process. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
-    shared: Arc<Shared>,
+    shared: Arc<LedgerState>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct LedgerState {
     /// A cache of the WAL's counters. Those of earlier runs are read from the WAL.
-    tallies: RwLock<HashMap<Key, wal::PersistentCounter>>,
+    tallies: RwLock<HashMap<LedgerKey, wal::PersistentCounter>>,
     tenants: RwLock<HashSet<Tenant>>,
     log: OnceLock<wal::Wal>,
     /// The growth of each queue, and of the whole WAL under the key `None`.
     outlook: FillForecast<Option<QueueLabels>>,
-    history: History,
+    history: LedgerHistory,
     setbacks: RetryableFailures,
     speeds: DeliveryRates,
-    halts: Halts,
+    halts: PauseStore,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Key {
+struct LedgerKey {
     component: Arc<str>,
     signal: Signal,
     tenant: Tenant,
     outcome: Outcome,
 }
 
-impl Key {
+impl LedgerKey {
     /// The name of the persistent counter. Only the component ID may contain a slash.
     fn name(&self) -> String {
         let (outcome, reason) = self.outcome.words();
@@ -120,7 +123,7 @@ impl Key {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
-struct Labels {
+struct LedgerLabels {
     component: String,
     signal: &'static str,
     tenant: String,
@@ -188,7 +191,7 @@ impl Ledger {
         outcome: Outcome,
     ) -> Option<wal::PersistentCounter> {
         let tenant = self.named(tenant);
-        let key = Key {
+        let key = LedgerKey {
             component: component.clone(),
             signal: signal.into(),
             tenant,
@@ -268,11 +271,11 @@ fn outcomes(stats: &wal::QueueStats) -> impl Iterator<Item = (&'static str, &str
 }
 
 /// Parses the name of a persistent counter.
-fn labels_of(name: &str) -> Option<Labels> {
+fn labels_of(name: &str) -> Option<LedgerLabels> {
     let mut parts = name.rsplitn(5, '/');
     let (reason, outcome, tenant) = (parts.next()?, parts.next()?, parts.next()?);
     let (signal, component) = (parts.next()?.parse::<Signal>().ok()?, parts.next()?);
-    Some(Labels {
+    Some(LedgerLabels {
         component: component.to_owned(),
         signal: signal.as_str(),
         tenant: tenant.to_owned(),
@@ -281,10 +284,10 @@ fn labels_of(name: &str) -> Option<Labels> {
     })
 }
 
-impl Shared {
+impl LedgerState {
     /// All counts as series. A destination whose queue was enabled later has both persistent
     /// counters and queue counts, which are added up.
-    fn rows(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> BTreeMap<Labels, u64> {
+    fn rows(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> BTreeMap<LedgerLabels, u64> {
         let mut rows = BTreeMap::new();
         for tally in self.log.get().map(wal::Wal::tallies).unwrap_or_default() {
             if let Some(labels) = labels_of(tally.name()) {
@@ -299,7 +302,7 @@ impl Shared {
                     tenant,
                 } = labels.clone();
                 let (outcome, reason) = (outcome.to_owned(), reason.to_owned());
-                let labels = Labels {
+                let labels = LedgerLabels {
                     component,
                     signal,
                     tenant,
@@ -399,7 +402,7 @@ impl Collector for Ledger {
     }
 }
 
-impl Shared {
+impl LedgerState {
     /// The seconds until each queue is full: at its own limits, or at the WAL's if the queue is
     /// growing.
     fn survival(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> Vec<f64> {
@@ -407,18 +410,18 @@ impl Shared {
             return Vec::new();
         };
         let owed = owed as f64;
-        let [growth, ..] = self.outlook.look(&None, [owed, 0.0, 0.0, 0.0]);
+        let [growth, ..] = self.outlook.observe(&None, [owed, 0.0, 0.0, 0.0]);
         let room = room.map(|room| owed + room as f64);
-        let log = room.map_or(f64::INFINITY, |room| outlook::seconds(owed, growth, room));
+        let log = room.map_or(f64::INFINITY, |room| forecast::seconds(owed, growth, room));
         let is_there =
             |queue: &Option<_>| queue.as_ref().is_none_or(|key| queues.contains_key(key));
         self.outlook.retain(is_there);
         let survives = |(labels, stats): (&QueueLabels, &wal::QueueStats)| {
-            let amounts = outlook::amounts(stats);
-            let growth = self.outlook.look(&Some(labels.clone()), amounts);
-            let own = outlook::bounds(&stats.limits).into_iter().enumerate();
+            let amounts = forecast::amounts(stats);
+            let growth = self.outlook.observe(&Some(labels.clone()), amounts);
+            let own = forecast::bounds(&stats.limits).into_iter().enumerate();
             let own = own.filter_map(|(unit, bound)| {
-                Some(outlook::seconds(amounts[unit], growth[unit], bound?))
+                Some(forecast::seconds(amounts[unit], growth[unit], bound?))
             });
             let shared = if growth[0] > 0.0 { log } else { f64::INFINITY };
             own.fold(shared, f64::min)

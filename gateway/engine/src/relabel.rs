@@ -1,6 +1,6 @@
 //! Prometheus relabeling, for targets, series and log streams.
 //!
-//! Rules are compiled once, and applying them does not allocate once the [`Scratch`] has grown.
+//! Rules are compiled once, and applying them does not allocate once the [`RelabelScratch`] has grown.
 //! Every action matches Prometheus 3 exactly: patterns are anchored, `.` matches newlines, and
 //! names may be any UTF-8.
 
@@ -8,8 +8,8 @@ mod pattern;
 mod rule;
 mod template;
 
-pub use pattern::{Pattern, PatternError, search};
-pub use rule::{Action, Rule, RuleError, Settings};
+pub use pattern::{PatternError, RelabelPattern, search};
+pub use rule::{RelabelAction, RelabelRule, RuleError, RuleSettings};
 
 use std::{fmt, sync::Arc};
 
@@ -18,11 +18,11 @@ use syntax::{CapsuleValue, FromValue, ToValue, Value, ValueError, value::from_ca
 
 /// An ordered list of rules. Cheap to clone. It is also the value that `discovery.relabel` exports.
 #[derive(Clone, Debug, Default)]
-pub struct Rules(Arc<[Rule]>);
+pub struct RelabelRules(Arc<[RelabelRule]>);
 
 /// Reusable buffers for applying rules.
 #[derive(Debug, Default)]
-pub struct Scratch {
+pub struct RelabelScratch {
     /// The values of the source labels, joined.
     pub(self) value: String,
     /// An expanded template.
@@ -32,9 +32,9 @@ pub struct Scratch {
     pub(self) renamed: Vec<(String, String)>,
 }
 
-impl Rules {
+impl RelabelRules {
     /// Creates a list of rules.
-    pub fn new(rules: impl IntoIterator<Item = Rule>) -> Self {
+    pub fn new(rules: impl IntoIterator<Item = RelabelRule>) -> Self {
         Self(rules.into_iter().collect())
     }
 
@@ -44,24 +44,24 @@ impl Rules {
     }
 
     /// The rules in order.
-    pub fn iter(&self) -> impl Iterator<Item = &Rule> {
+    pub fn iter(&self) -> impl Iterator<Item = &RelabelRule> {
         self.0.iter()
     }
 
     /// Applies the rules, and returns whether to keep the label set. Rules after one that drops it
     /// are not applied.
-    pub fn apply(&self, labels: &mut LabelSet, scratch: &mut Scratch) -> bool {
+    pub fn apply(&self, labels: &mut LabelSet, scratch: &mut RelabelScratch) -> bool {
         self.0.iter().all(|rule| rule.apply(labels, scratch))
     }
 }
 
-impl PartialEq for Rules {
+impl PartialEq for RelabelRules {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0
     }
 }
 
-impl CapsuleValue for Rules {
+impl CapsuleValue for RelabelRules {
     fn type_name(&self) -> &'static str {
         "RelabelRules"
     }
@@ -75,7 +75,7 @@ impl CapsuleValue for Rules {
     }
 }
 
-impl FromValue for Rules {
+impl FromValue for RelabelRules {
     fn from_value(value: &Value) -> Result<Self, ValueError> {
         match value {
             Value::Null => Ok(Self::default()),
@@ -88,13 +88,13 @@ impl FromValue for Rules {
     }
 }
 
-impl ToValue for Rules {
+impl ToValue for RelabelRules {
     fn to_value(&self) -> Value {
         Value::capsule(self.clone())
     }
 }
 
-impl fmt::Display for Rules {
+impl fmt::Display for RelabelRules {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} rules", self.0.len())
     }

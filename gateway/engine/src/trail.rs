@@ -70,7 +70,7 @@ struct TrackerState {
     /// The number of skipped batches.
     missed: AtomicU64,
     memory: Mutex<TraceIndex>,
-    deciders: Mutex<Vec<(Arc<str>, mpsc::Sender<Question>)>>,
+    deciders: Mutex<Vec<(Arc<str>, mpsc::Sender<SamplerQuery>)>>,
 }
 
 /// A batch entering or leaving a component.
@@ -104,7 +104,7 @@ pub(crate) struct TrackedBatch {
 
 /// A sampler's decision about a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Decision {
+pub enum SamplingDecision {
     /// The decision is pending.
     Waits(String),
     /// The trace was sampled and forwarded.
@@ -114,11 +114,11 @@ pub enum Decision {
 }
 
 /// A query to a sampler, which responds with `None` if it does not know the trace.
-pub struct Question {
+pub struct SamplerQuery {
     /// The trace ID.
     pub trace: TraceId,
     /// The channel for the response.
-    pub answer: oneshot::Sender<Option<Decision>>,
+    pub answer: oneshot::Sender<Option<SamplingDecision>>,
 }
 
 /// What is known about a trace.
@@ -131,7 +131,7 @@ pub struct TraceHistory {
     /// The components that saw the trace, in order.
     pub observations: Vec<SpanObservation>,
     /// The samplers' decisions; `None` for a sampler that did not respond.
-    pub decisions: Vec<(Arc<str>, Option<Decision>)>,
+    pub decisions: Vec<(Arc<str>, Option<SamplingDecision>)>,
 }
 
 impl TraceTracker {
@@ -150,7 +150,7 @@ impl TraceTracker {
     }
 
     /// Registers a sampler, which receives queries until it drops the receiver.
-    pub fn decider(&self, component: &Arc<str>) -> mpsc::Receiver<Question> {
+    pub fn decider(&self, component: &Arc<str>) -> mpsc::Receiver<SamplerQuery> {
         let (sender, receiver) = mpsc::channel(1);
         let mut deciders = self.shared.deciders();
         deciders.retain(|(_, known)| !known.is_closed());
@@ -158,11 +158,11 @@ impl TraceTracker {
         receiver
     }
 
-    async fn question(&self, trace: &TraceId) -> Vec<(Arc<str>, Option<Decision>)> {
+    async fn question(&self, trace: &TraceId) -> Vec<(Arc<str>, Option<SamplingDecision>)> {
         let deciders = self.shared.deciders().clone();
         let asked = deciders.into_iter().map(|(component, decider)| async move {
             let (answer, answered) = oneshot::channel();
-            let question = Question {
+            let question = SamplerQuery {
                 trace: *trace,
                 answer,
             };
@@ -259,7 +259,7 @@ impl TrackerState {
         self.until.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn deciders(&self) -> MutexGuard<'_, Vec<(Arc<str>, mpsc::Sender<Question>)>> {
+    fn deciders(&self) -> MutexGuard<'_, Vec<(Arc<str>, mpsc::Sender<SamplerQuery>)>> {
         self.deciders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -368,14 +368,14 @@ mod tests {
         let mut knows = trail.decider(&Arc::from("knows"));
         let _silent = trail.decider(&Arc::from("silent"));
         drop(trail.decider(&Arc::from("gone")));
-        let kept = Decision::Kept("policy x".to_owned());
+        let kept = SamplingDecision::Kept("policy x".to_owned());
         let answer = async {
             let question = knows.recv().await.unwrap();
             assert_eq!(question.trace, [7; 16]);
             question.answer.send(Some(kept.clone())).unwrap();
         };
         let (trace, ()) = tokio::join!(trail.search(&[7; 16]), answer);
-        let expected: [(Arc<str>, Option<Decision>); 2] = [
+        let expected: [(Arc<str>, Option<SamplingDecision>); 2] = [
             ("knows".into(), Some(kept.clone())),
             ("silent".into(), None),
         ];

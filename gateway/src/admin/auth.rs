@@ -14,7 +14,7 @@ use axum::{
 
 use crate::{
     app::App,
-    net::gate::{AdminAuth, AuthDecision},
+    net::admin_auth::{AdminAuth, AuthDecision},
 };
 
 /// The challenge in a 401 response, the same as Alloy's.
@@ -124,7 +124,7 @@ mod tests {
     use tower::ServiceExt;
 
     use super::*;
-    use crate::net::gate::Lock;
+    use crate::net::admin_auth::AdminCredentials;
 
     async fn status(gate: &AdminAuth, listen: &str, route: &str, authorization: &str) -> u16 {
         let policy = Arc::new(AccessPolicy {
@@ -175,7 +175,7 @@ mod tests {
         }
         // The configured filter does not cover the route, but the login still counts.
         let hold = gate.hold();
-        let lock = Lock::new("bob", "sesame", vec!["/metrics".to_owned()], true);
+        let lock = AdminCredentials::new("bob", "sesame", vec!["/metrics".to_owned()], true);
         hold.apply(None, Some(Arc::new(lock)));
         for (authorization, expected) in [("Basic Ym9iOnNlc2FtZQ==", 200), ("Basic Ym9iOng=", 403)]
         {

@@ -10,7 +10,7 @@ use crate::{
     app::App,
     delivery::search::{self, DeadLettered, Found, PendingSpans},
     graph::NodeView,
-    trail::{Decision, SpanObservation, TraceHistory, TraceId},
+    trail::{SamplingDecision, SpanObservation, TraceHistory, TraceId},
 };
 
 /// One fact about a trace.
@@ -171,11 +171,11 @@ fn observation(seen: &SpanObservation, hands_on: bool, decides: bool, is_settled
     }
 }
 
-fn decision((component, said): &(std::sync::Arc<str>, Option<Decision>)) -> Finding {
+fn decision((component, said): &(std::sync::Arc<str>, Option<SamplingDecision>)) -> Finding {
     let (what, text) = match said {
-        Some(Decision::Waits(text)) => (FindingKind::Waits, text.clone()),
-        Some(Decision::Kept(text)) => (FindingKind::Passed, text.clone()),
-        Some(Decision::Dropped(text)) => (FindingKind::Lost, text.clone()),
+        Some(SamplingDecision::Waits(text)) => (FindingKind::Waits, text.clone()),
+        Some(SamplingDecision::Kept(text)) => (FindingKind::Passed, text.clone()),
+        Some(SamplingDecision::Dropped(text)) => (FindingKind::Lost, text.clone()),
         None => (
             FindingKind::Remark,
             "did not report its decision: it is blocked by its outputs".to_owned(),
@@ -310,7 +310,10 @@ mod tests {
             since: UNIX_EPOCH,
             missed: 2,
             observations: vec![seen("b", 3, 0, None)],
-            decisions: vec![("s".into(), Some(Decision::Waits("waits".to_owned())))],
+            decisions: vec![(
+                "s".into(),
+                Some(SamplingDecision::Waits("waits".to_owned())),
+            )],
         };
         let owing = |component: &str| PendingSpans {
             component: component.to_owned(),

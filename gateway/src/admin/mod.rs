@@ -40,7 +40,7 @@ use axum::{
 
 pub use auth::warn_if_unprotected;
 pub use live::MARK;
-pub use trial::{Answer, Task, TrialDiagnostic};
+pub use trial::{TrialDiagnostic, TrialRequest, TrialResult};
 
 use crate::telemetry::redact;
 use crate::{
@@ -240,7 +240,7 @@ async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
 /// Serves a component's own metrics endpoint.
 async fn serve_component_metrics(State(app): State<Arc<App>>, request: Request) -> Response {
     let metrics_endpoints = app.services().metrics_endpoints();
-    let Some(shown) = metrics_endpoints.look(request.uri(), request.headers()) else {
+    let Some(shown) = metrics_endpoints.scrape(request.uri(), request.headers()) else {
         return (
             StatusCode::NOT_FOUND,
             "no component exposes metrics at this path\n",

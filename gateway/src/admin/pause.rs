@@ -17,7 +17,7 @@ use crate::app::App;
 /// Query parameters that select a destination.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Choice {
+pub(super) struct PauseQuery {
     /// A component ID, which selects all of its endpoints, or one endpoint in the ledger's notation
     /// with `#`.
     pub(super) component: String,
@@ -30,9 +30,9 @@ pub(super) enum PauseAction {
 }
 
 /// The response to a request that changed nothing.
-pub(super) struct Refusal(StatusCode, String);
+pub(super) struct PauseError(StatusCode, String);
 
-impl IntoResponse for Refusal {
+impl IntoResponse for PauseError {
     fn into_response(self) -> Response {
         (self.0, format!("{}\n", self.1)).into_response()
     }
@@ -41,8 +41,8 @@ impl IntoResponse for Refusal {
 /// `POST /api/v0/queues/pause`
 pub(super) async fn pause(
     State(app): State<Arc<App>>,
-    Query(choice): Query<Choice>,
-) -> Result<Response, Refusal> {
+    Query(choice): Query<PauseQuery>,
+) -> Result<Response, PauseError> {
     change(&app, &choice, PauseAction::Pause).await?;
     Ok(Json(json!({ "paused": choice.component })).into_response())
 }
@@ -50,14 +50,18 @@ pub(super) async fn pause(
 /// `POST /api/v0/queues/resume`
 pub(super) async fn resume(
     State(app): State<Arc<App>>,
-    Query(choice): Query<Choice>,
-) -> Result<Response, Refusal> {
+    Query(choice): Query<PauseQuery>,
+) -> Result<Response, PauseError> {
     change(&app, &choice, PauseAction::Resume).await?;
     Ok(Json(json!({ "resumed": choice.component })).into_response())
 }
 
 /// Pauses or resumes the selected destination.
-pub(super) async fn change(app: &App, choice: &Choice, deed: PauseAction) -> Result<(), Refusal> {
+pub(super) async fn change(
+    app: &App,
+    choice: &PauseQuery,
+    deed: PauseAction,
+) -> Result<(), PauseError> {
     let (ledger, name) = (app.services().ledger().clone(), choice.component.clone());
     let known: Vec<String> = match deed {
         PauseAction::Pause => destinations(app).await,
@@ -82,7 +86,7 @@ pub(super) async fn change(app: &App, choice: &Choice, deed: PauseAction) -> Res
             }
             PauseAction::Resume => format!("{name} is not paused; {names}"),
         };
-        return Err(Refusal(StatusCode::NOT_FOUND, sentence));
+        return Err(PauseError(StatusCode::NOT_FOUND, sentence));
     }
     let component = name.clone();
     let changed = tokio::task::spawn_blocking(move || match deed {
@@ -92,7 +96,7 @@ pub(super) async fn change(app: &App, choice: &Choice, deed: PauseAction) -> Res
     let changed = changed.await.map_err(|error| error.to_string());
     changed
         .and_then(|changed| changed.map_err(|error| error.to_string()))
-        .map_err(|reason| Refusal(StatusCode::SERVICE_UNAVAILABLE, reason))?;
+        .map_err(|reason| PauseError(StatusCode::SERVICE_UNAVAILABLE, reason))?;
     match deed {
         PauseAction::Pause => tracing::warn!(component, "delivery was paused by an operator"),
         PauseAction::Resume => tracing::info!(component, "delivery was resumed by an operator"),

@@ -26,14 +26,14 @@ pub(super) async fn status(State(app): State<Arc<App>>) -> Json<Value> {
 struct DestinationBacklog {
     items: u64,
     bytes: u64,
-    speed: ledger::Speed,
+    speed: ledger::DeliveryRate,
     oldest: Option<SystemTime>,
     is_paused: bool,
     /// The failure with the latest retry time.
     setback: Option<ledger::RetryableFailure>,
 }
 
-fn queues(accounts: &[ledger::Account], now: SystemTime) -> Value {
+fn queues(accounts: &[ledger::LedgerAccount], now: SystemTime) -> Value {
     let mut all: BTreeMap<(&str, Signal), DestinationBacklog> = BTreeMap::new();
     for account in accounts {
         let Some(owed) = &account.owed else { continue };
@@ -147,31 +147,32 @@ mod tests {
     #[test]
     fn queues_are_summed_over_tenants() {
         let now = SystemTime::now();
-        let account = |tenant: &str, items: u64, age: u64, again: Option<u64>| ledger::Account {
-            component: "a.b.c".to_owned(),
-            signal: Signal::Logs,
-            tenant: tenant.to_owned(),
-            accepted: items,
-            delivered: 0,
-            refused: BTreeMap::new(),
-            dropped: BTreeMap::new(),
-            dead_lettered: BTreeMap::new(),
-            owed: Some(ledger::QueueBacklog {
-                items,
-                bytes: 100 * items,
-                speed: ledger::Speed {
-                    items: 2.0,
-                    bytes: 200.0,
-                },
-                oldest: Some(now - Duration::from_secs(age)),
-                setback: again.map(|again| ledger::RetryableFailure {
-                    message: "503".to_owned(),
-                    since: None,
-                    again: now + Duration::from_secs(again),
+        let account =
+            |tenant: &str, items: u64, age: u64, again: Option<u64>| ledger::LedgerAccount {
+                component: "a.b.c".to_owned(),
+                signal: Signal::Logs,
+                tenant: tenant.to_owned(),
+                accepted: items,
+                delivered: 0,
+                refused: BTreeMap::new(),
+                dropped: BTreeMap::new(),
+                dead_lettered: BTreeMap::new(),
+                owed: Some(ledger::QueueBacklog {
+                    items,
+                    bytes: 100 * items,
+                    speed: ledger::DeliveryRate {
+                        items: 2.0,
+                        bytes: 200.0,
+                    },
+                    oldest: Some(now - Duration::from_secs(age)),
+                    setback: again.map(|again| ledger::RetryableFailure {
+                        message: "503".to_owned(),
+                        since: None,
+                        again: now + Duration::from_secs(again),
+                    }),
+                    ..ledger::QueueBacklog::default()
                 }),
-                ..ledger::QueueBacklog::default()
-            }),
-        };
+            };
         let accounts = [
             account("a", 3, 10, Some(4)),
             account("b", 4, 40, None),

@@ -13,7 +13,7 @@ static TRIAL_SLOT: Semaphore = Semaphore::const_new(1);
 
 /// The input of a trial.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub struct Task {
+pub struct TrialRequest {
     /// The component's ID within its module.
     pub component: String,
     /// The running block, with references replaced by their values.
@@ -28,7 +28,7 @@ pub struct Task {
 
 /// The result of a trial.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub struct Answer {
+pub struct TrialResult {
     /// Diagnostics for the edited block.
     pub found: Vec<TrialDiagnostic>,
     /// The output of the running block, or an error.
@@ -53,9 +53,9 @@ pub struct TrialDiagnostic {
 /// # Errors
 /// If the process fails or times out.
 pub(super) async fn attempt(
-    task: &Task,
+    task: &TrialRequest,
     environment: BTreeMap<String, String>,
-) -> Result<Answer, String> {
+) -> Result<TrialResult, String> {
     let _place = TRIAL_SLOT
         .acquire()
         .await

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use super::App;
 use crate::{
     graph::NodeView,
-    ledger::{Account, INTERVAL},
+    ledger::{INTERVAL, LedgerAccount},
     usage::{ROUND, UsageSample},
 };
 
@@ -71,7 +71,7 @@ impl App {
     }
 
     /// Items per second that each component receives, or produces if it is a source.
-    pub fn rates(&self, views: &[NodeView], accounts: &[Account]) -> Vec<BySignal> {
+    pub fn rates(&self, views: &[NodeView], accounts: &[LedgerAccount]) -> Vec<BySignal> {
         let mut brought: HashMap<&str, BySignal> = HashMap::new();
         for account in accounts {
             let items = brought.entry(&account.component).or_default();
@@ -84,7 +84,7 @@ impl App {
             } else {
                 brought.get(&*view.id).copied().unwrap_or_default()
             };
-            let growth = self.flow.look(&view.id, items);
+            let growth = self.flow.observe(&view.id, items);
             // The counts restart when a component is replaced.
             growth.map(|growth| growth.max(0.0))
         };

@@ -12,7 +12,7 @@ impl App {
     /// If the kernel does not permit profiling. The message names the fix.
     #[cfg(feature = "ebpf")]
     pub fn profile(duration: Duration, is_wanted: impl Fn() -> bool) -> Result<Vec<u8>, String> {
-        pyroscope::ebpf::own::profile(duration, is_wanted)
+        pyroscope::ebpf::self_profile::profile(duration, is_wanted)
     }
 
     /// CPU profiling is not compiled in.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::Output;
+use super::OutputFormat;
 use crate::batch::Signal;
 
 /// `corten wal`
@@ -56,7 +56,7 @@ pub struct WalLocation {
 
     /// Output format
     #[arg(long, default_value = "text")]
-    pub output: Output,
+    pub output: OutputFormat,
 }
 
 /// `corten wal adopt`

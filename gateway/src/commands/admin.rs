@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use serde_json::Value;
 
 use crate::net::{
-    client::{Body, Client, Settings},
+    client::{Client, PooledBody, Settings},
     dial,
 };
 
@@ -19,13 +19,13 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const ERROR_BYTES_MAX: usize = 4096;
 
 /// A client for one node's admin server.
-pub(super) struct Admin<'s> {
+pub(super) struct AdminClient<'s> {
     client: Client,
     server: &'s str,
     timeout: Duration,
 }
 
-impl<'s> Admin<'s> {
+impl<'s> AdminClient<'s> {
     /// Creates a client for this URL without connecting.
     pub(super) fn at(server: &'s str) -> Self {
         let client = Client::new(Settings {
@@ -60,7 +60,7 @@ impl<'s> Admin<'s> {
     /// Sends a POST request and parses the JSON response.
     ///
     /// # Errors
-    /// See [`Admin::get`].
+    /// See [`AdminClient::get`].
     pub(super) async fn post(&self, path: &str) -> Result<Value, String> {
         self.send_json(Method::POST, path).await
     }
@@ -68,7 +68,7 @@ impl<'s> Admin<'s> {
     /// Sends a DELETE request and parses the JSON response.
     ///
     /// # Errors
-    /// See [`Admin::get`].
+    /// See [`AdminClient::get`].
     pub(super) async fn delete(&self, path: &str) -> Result<Value, String> {
         self.send_json(Method::DELETE, path).await
     }
@@ -91,7 +91,7 @@ impl<'s> Admin<'s> {
     ///
     /// # Errors
     /// Fails if the server is unreachable or responds with an error.
-    pub(super) async fn open(&self, path: &str) -> Result<Body, String> {
+    pub(super) async fn open(&self, path: &str) -> Result<PooledBody, String> {
         let request = self.request(Method::GET, path)?;
         let response = tokio::time::timeout(TIMEOUT, self.client.open(request)).await;
         let response = response

@@ -10,7 +10,7 @@ use ring::Key;
 use serde_json::Value;
 
 use super::{
-    admin::{Admin, wait},
+    admin::{AdminClient, wait},
     fail, write_out,
 };
 use crate::{
@@ -32,7 +32,7 @@ fn print(text: &str) -> ExitCode {
 }
 
 fn status(options: &StatusOptions) -> ExitCode {
-    let answer = match wait(Admin::at(&options.node.server).get("/api/v0/cluster")) {
+    let answer = match wait(AdminClient::at(&options.node.server).get("/api/v0/cluster")) {
         Ok(answer) => answer,
         Err(reason) => return fail(reason),
     };

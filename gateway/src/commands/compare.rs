@@ -50,7 +50,7 @@ struct CountQuery {
 type Counts = BTreeMap<String, f64>;
 
 /// One side of the comparison.
-struct Side {
+struct ComparisonSide {
     name: String,
     client: HttpClient,
     url: Uri,
@@ -100,7 +100,7 @@ async fn run_queries(options: &CompareOptions) -> Result<(String, bool), Command
     Ok((text, is_same))
 }
 
-fn sides(options: &CompareOptions) -> Result<[Side; 2], CommandError> {
+fn sides(options: &CompareOptions) -> Result<[ComparisonSide; 2], CommandError> {
     let side = |url: &str, tenant: Option<&String>, selector: Option<&String>| {
         let (uri, mut arguments) = HttpClientArguments::default()
             .at(url)
@@ -113,7 +113,7 @@ fn sides(options: &CompareOptions) -> Result<[Side; 2], CommandError> {
                 tenant.map_err(|_| "the tenant is not a valid HTTP header value".to_owned())?;
             headers.insert("x-scope-orgid", tenant);
         }
-        Ok::<_, CommandError>(Side {
+        Ok::<_, CommandError>(ComparisonSide {
             name: match (tenant, &options.other, selector) {
                 (Some(tenant), ..) => tenant.clone(),
                 (None, None, Some(selector)) => selector.clone(),
@@ -184,7 +184,7 @@ fn path(options: &CompareOptions, query: &str, until: Duration) -> String {
     format!("{path}?{query}")
 }
 
-impl Side {
+impl ComparisonSide {
     async fn count(&self, path: &str) -> Result<Counts, String> {
         let failed = |why: &str| format!("query to {} failed: {}", self.url, plain(why));
         let url = format!("{}{path}", self.url.to_string().trim_end_matches('/'));

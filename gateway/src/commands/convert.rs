@@ -7,7 +7,7 @@ use std::{
     process::ExitCode,
 };
 
-use ::convert::{Diagnostic, Level};
+use ::convert::{Diagnostic, DiagnosticLevel};
 use syntax::SourceFile;
 
 use super::{fail, sources::Sources, write_out};
@@ -65,7 +65,7 @@ fn needed_flag(text: &str) -> Option<Diagnostic> {
     let least = definitions.min_by_key(|definition| definition.stability)?;
     let (name, level) = (least.name, least.stability.as_str());
     (least.stability < Stability::GenerallyAvailable).then(|| Diagnostic {
-        level: Level::Warning,
+        level: DiagnosticLevel::Warning,
         line: None,
         message: format!("`{name}` requires the flag `--stability.level={level}`"),
     })

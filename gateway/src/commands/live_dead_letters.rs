@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use serde_json::Value;
 
 use super::{
-    admin::{Admin, wait},
+    admin::{AdminClient, wait},
     fail,
     offline::table,
     queue::{cell, query},
@@ -21,7 +21,7 @@ pub fn live_dead_letters(options: &LiveDeadLettersOptions) -> ExitCode {
 async fn run(command: &LiveDeadLettersCommand) -> Result<(), String> {
     use LiveDeadLettersCommand::{List, Remove, Replay, Show};
     let (List(filter) | Show(filter) | Replay(filter) | Remove { filter, .. }) = command;
-    let admin = Admin::at(&filter.filter.node.server).without_timeout();
+    let admin = AdminClient::at(&filter.filter.node.server).without_timeout();
     let selection = selection(filter);
     if matches!(command, Replay(_) | Remove { .. }) && selection.is_empty() {
         return Err(

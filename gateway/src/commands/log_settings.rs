@@ -42,23 +42,27 @@ fn constant<T: FromValue>(source: &SourceFile, block: &Block, name: &str) -> Opt
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::telemetry::{Format, Level};
+    use crate::telemetry::{LogFormat, LogLevel};
 
     #[test]
     fn reads_constant_settings_and_defaults_the_rest() {
         for (text, level, format) in [
-            ("", Level::Info, Format::Logfmt),
+            ("", LogLevel::Info, LogFormat::Logfmt),
             (
                 "logging {\nlevel = \"warn\"\nformat = coalesce(\"\", \"json\")\n}",
-                Level::Warn,
-                Format::Json,
+                LogLevel::Warn,
+                LogFormat::Json,
             ),
             (
                 "logging {\nlevel = local.file.a.content\nformat = \"json\"\n}",
-                Level::Info,
-                Format::Json,
+                LogLevel::Info,
+                LogFormat::Json,
             ),
-            ("logging { level = \"loud\" }", Level::Info, Format::Logfmt),
+            (
+                "logging { level = \"loud\" }",
+                LogLevel::Info,
+                LogFormat::Logfmt,
+            ),
         ] {
             let files = [SourceFile::new("a", ""), SourceFile::new("b", text)];
             assert_eq!(initial(&files), LogSettings { level, format }, "{text}");

@@ -31,7 +31,7 @@ mod wal;
 
 pub use self::convert::convert;
 pub use self::ottl::ottl;
-pub use self::test::{rehearse, test};
+pub use self::test::{run_trial, test};
 pub use cluster::cluster;
 pub use compare::compare;
 pub use completion::completion;

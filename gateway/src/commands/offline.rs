@@ -17,7 +17,7 @@ use wal::{
 use super::{fail, progress, write_out};
 use crate::{
     batch::{QueueKey, Signal},
-    cli::{AdoptOptions, ExportOptions, Output, WalLocation},
+    cli::{AdoptOptions, ExportOptions, OutputFormat, WalLocation},
     delivery::{self, exporter_type},
 };
 
@@ -144,14 +144,14 @@ pub(super) fn adopt(options: &AdoptOptions) -> ExitCode {
 }
 
 fn print(
-    output: Output,
+    output: OutputFormat,
     text: impl FnOnce() -> String,
     json: impl FnOnce() -> Value,
     sound: bool,
 ) -> ExitCode {
     let text = match output {
-        Output::Text => text(),
-        Output::Json => format!("{}\n", json()),
+        OutputFormat::Text => text(),
+        OutputFormat::Json => format!("{}\n", json()),
     };
     match write_out(&text) {
         Err(reason) => fail(reason),

@@ -8,7 +8,10 @@ use std::{
 };
 
 use otelcol::statements::pattern;
-use ottl::{Client, Conditions, ErrorMode, EvalError, Filter, Level, StatementError, Statements};
+use ottl::{
+    ClientInfo, ConditionFilter, ConditionSequence, ContextLevel, ErrorMode, EvalError,
+    StatementError, StatementSequence,
+};
 use protos::{Budget, Signal, json};
 use serde_json::Value;
 
@@ -54,11 +57,11 @@ fn run(options: &OttlOptions) -> Result<(String, Option<String>), String> {
     Ok((shown, failures))
 }
 
-fn level(name: &str) -> Result<Level, String> {
-    let known = || Level::ALL.into_iter();
+fn level(name: &str) -> Result<ContextLevel, String> {
+    let known = || ContextLevel::ALL.into_iter();
     let found = known().find(|level| level.name().eq_ignore_ascii_case(name));
     found.ok_or_else(|| {
-        let names: Vec<&str> = known().map(Level::name).collect();
+        let names: Vec<&str> = known().map(ContextLevel::name).collect();
         format!(
             "unknown context {name}: expected one of {}",
             names.join(", ")
@@ -69,7 +72,7 @@ fn level(name: &str) -> Result<Level, String> {
 /// Returns the modified request, or `None` if it is unchanged.
 fn apply(
     options: &OttlOptions,
-    level: Option<Level>,
+    level: Option<ContextLevel>,
     signal: Signal,
     body: &[u8],
     note: ottl::Report<'_>,
@@ -79,24 +82,29 @@ fn apply(
         let each: Vec<String> = wrong.iter().map(StatementError::to_string).collect();
         each.join("\n")
     };
-    let (mode, client) = (ErrorMode::Ignore, Client::default());
+    let (mode, client) = (ErrorMode::Ignore, ClientInfo::default());
     let applied = if options.filter {
         let conditions = match level {
-            Some(level) => Conditions::new(signal, level, &text, pattern).map(|one| vec![one]),
-            None => Conditions::infer(signal, &text, pattern),
+            Some(level) => {
+                ConditionSequence::new(signal, level, &text, pattern).map(|one| vec![one])
+            }
+            None => ConditionSequence::infer(signal, &text, pattern),
         };
-        let filter = Filter::new(signal, mode, conditions.map_err(explain)?);
+        let filter = ConditionFilter::new(signal, mode, conditions.map_err(explain)?);
         filter.remove(body, &client, note)
     } else {
         let none: [&str; 0] = [];
-        let statements = Statements::new(signal, level, &text, &none, mode, pattern);
+        let statements = StatementSequence::new(signal, level, &text, &none, mode, pattern);
         statements.map_err(explain)?.apply(body, &client, note)
     };
     applied.map_err(|failure| failure.to_string())
 }
 
 /// Reads the requests in the file and returns them as protobuf.
-fn requests(options: &OttlOptions, level: Option<Level>) -> Result<Vec<(Signal, Vec<u8>)>, String> {
+fn requests(
+    options: &OttlOptions,
+    level: Option<ContextLevel>,
+) -> Result<Vec<(Signal, Vec<u8>)>, String> {
     let input = read(&options.file)?;
     let budget = Budget::for_bodies(input.len() as u64);
     if input.trim_ascii_start().first() != Some(&b'{') {
@@ -134,12 +142,14 @@ fn requests(options: &OttlOptions, level: Option<Level>) -> Result<Vec<(Signal, 
     values.map(request).collect()
 }
 
-const fn signal_of(level: Level) -> Option<Signal> {
+const fn signal_of(level: ContextLevel) -> Option<Signal> {
     match level {
-        Level::Resource | Level::Scope => None,
-        Level::Log => Some(Signal::Logs),
-        Level::Span | Level::SpanEvent => Some(Signal::Traces),
-        Level::Metric | Level::DataPoint | Level::Exemplar => Some(Signal::Metrics),
+        ContextLevel::Resource | ContextLevel::Scope => None,
+        ContextLevel::Log => Some(Signal::Logs),
+        ContextLevel::Span | ContextLevel::SpanEvent => Some(Signal::Traces),
+        ContextLevel::Metric | ContextLevel::DataPoint | ContextLevel::Exemplar => {
+            Some(Signal::Metrics)
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use serde_json::Value;
 
 use super::{
-    admin::{Admin, plain, wait},
+    admin::{AdminClient, plain, wait},
     fail,
     offline::table,
     write_out,
@@ -72,7 +72,7 @@ pub(super) fn cell(value: &Value) -> String {
 
 fn list(component: Option<&str>, filter: &QueueFilter, json: bool) -> Result<(), String> {
     let path = format!("/api/v0/queues?{}", query(component, filter, &[]));
-    let response = wait(Admin::at(&filter.node.server).get(&path))?;
+    let response = wait(AdminClient::at(&filter.node.server).get(&path))?;
     if json {
         write_out(&format!("{response}\n"))
     } else {
@@ -86,7 +86,7 @@ fn switch(route: &str, done: &str, destination: &DestinationOptions) -> Result<(
         .append_pair("component", &destination.component)
         .finish();
     let path = format!("/api/v0/queues/{route}?{query}");
-    let response = wait(Admin::at(&destination.node.server).post(&path))?;
+    let response = wait(AdminClient::at(&destination.node.server).post(&path))?;
     write_out(&format!("{done}: {}\n", cell(&response[done])))
 }
 
@@ -99,7 +99,7 @@ fn apply(
     let confirm = change.yes.then_some(("confirm", "true"));
     let more: Vec<_> = argument.into_iter().chain(confirm).collect();
     let query = query(Some(&change.component), &change.filter, &more);
-    let admin = Admin::at(&change.filter.node.server).without_timeout();
+    let admin = AdminClient::at(&change.filter.node.server).without_timeout();
     let response = wait(admin.post(&format!("/api/v0/queues/{route}?{query}")))?;
     let items: u64 = queues(&response)
         .filter_map(|queue| queue["items"].as_u64())

@@ -16,9 +16,9 @@ use jiff::Timestamp;
 use protos::prometheus::messages::v1::{Label, TimeSeries};
 
 use self::{
-    endpoint::{Endpoint, SampleCounts},
-    record::Record,
-    segments::Records,
+    endpoint::{RemoteWriteEndpoint, SampleCounts},
+    record::WalRecord,
+    segments::SegmentRecords,
 };
 use super::{
     admin::{plain, wait},
@@ -52,8 +52,8 @@ struct ReplaySummary {
 }
 
 /// Replay state, with the buffered samples keyed by series reference.
-struct Replay {
-    endpoint: Endpoint,
+struct ReplayState {
+    endpoint: RemoteWriteEndpoint,
     since: i64,
     /// External labels, which are added to series that lack them.
     external: Vec<Label>,
@@ -66,8 +66,8 @@ struct Replay {
 
 async fn send(options: &ReplayOptions) -> Result<ReplaySummary, CommandError> {
     let files = segments::files(&options.folder)?;
-    let mut replay = Replay {
-        endpoint: Endpoint::new(options)?,
+    let mut replay = ReplayState {
+        endpoint: RemoteWriteEndpoint::new(options)?,
         since: options.since.map_or(i64::MIN, Timestamp::as_millisecond),
         external: options.labels.iter().map(external).collect(),
         names: HashMap::new(),
@@ -105,7 +105,7 @@ fn merge_labels(mut labels: Vec<Label>, external: &[Label]) -> Vec<Label> {
     labels
 }
 
-impl Replay {
+impl ReplayState {
     /// Prints a message above the progress bar.
     fn print_notice(&self, text: &str) {
         self.bar.suspend(|| print_notice(text));
@@ -115,7 +115,7 @@ impl Replay {
         let shown = path.display();
         let file = fs::read(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
         let mut damaged = Vec::new();
-        for record in Records::of(&file) {
+        for record in SegmentRecords::of(&file) {
             match record {
                 Ok(record) => match record::read(&record) {
                     Some(record) => self.handle_record(record).await?,
@@ -134,15 +134,15 @@ impl Replay {
         Ok(())
     }
 
-    async fn handle_record(&mut self, record: Record) -> Result<(), String> {
+    async fn handle_record(&mut self, record: WalRecord) -> Result<(), String> {
         match record {
-            Record::Series(series) => {
+            WalRecord::Series(series) => {
                 let series = series.into_iter();
                 let whole =
                     series.map(|(number, labels)| (number, merge_labels(labels, &self.external)));
                 self.names.extend(whole);
             }
-            Record::Samples(samples) => {
+            WalRecord::Samples(samples) => {
                 for (number, sample) in samples {
                     if let Some(series) = self.series(number, sample.timestamp) {
                         series.samples.push(sample);
@@ -150,7 +150,7 @@ impl Replay {
                     }
                 }
             }
-            Record::Histograms(histograms) => {
+            WalRecord::Histograms(histograms) => {
                 for (number, histogram) in histograms {
                     if let Some(series) = self.series(number, histogram.timestamp) {
                         series.histograms.push(histogram);
@@ -158,15 +158,15 @@ impl Replay {
                     }
                 }
             }
-            Record::Exemplars(exemplars) => {
+            WalRecord::Exemplars(exemplars) => {
                 for (number, exemplar) in exemplars {
                     if let Some(series) = self.series(number, exemplar.timestamp) {
                         series.exemplars.push(exemplar);
                     }
                 }
             }
-            Record::Other => {}
-            Record::Unknown(kind) => {
+            WalRecord::Other => {}
+            WalRecord::Unknown(kind) => {
                 return Err(format!(
                     "the WAL contains records of unsupported type {kind}"
                 ));

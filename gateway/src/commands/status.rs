@@ -6,7 +6,7 @@ use serde_json::Value;
 use ui::units;
 
 use super::{
-    admin::{Admin, plain, wait},
+    admin::{AdminClient, plain, wait},
     fail, write_out,
 };
 use crate::cli::StatusOptions;
@@ -21,7 +21,7 @@ const UNHEALTHY: &str = "unhealthy";
 
 /// Prints the status once. Exits 1 if the gateway is unhealthy.
 pub fn status(options: &StatusOptions) -> ExitCode {
-    let answer = match wait(Admin::at(&options.node.server).get(PATH)) {
+    let answer = match wait(AdminClient::at(&options.node.server).get(PATH)) {
         Ok(answer) => answer,
         Err(reason) => return fail(reason),
     };

@@ -7,7 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
 use super::{
-    admin::{Admin, plain, wait},
+    admin::{AdminClient, plain, wait},
     fail, write_streaming,
 };
 use crate::{admin::MARK, cli::TapOptions};
@@ -30,7 +30,7 @@ pub fn tap(options: &TapOptions) -> ExitCode {
 async fn stream_batches(options: &TapOptions) -> Result<(), String> {
     let id = utf8_percent_encode(&options.component, UNSAFE);
     let path = format!("/api/v0/web/debug/{id}?sampleProb={}", options.sample);
-    let mut body = Admin::at(&options.node.server).open(&path).await?;
+    let mut body = AdminClient::at(&options.node.server).open(&path).await?;
     let (mut texts, mut left) = (
         MessageSplitter::default(),
         options.count.unwrap_or(u64::MAX),

@@ -3,10 +3,10 @@
 mod check;
 mod file;
 mod harness;
-mod rehearse;
 mod report;
 mod runner;
 mod threads;
+mod trial;
 
 use std::{
     collections::HashMap,
@@ -18,7 +18,7 @@ use std::{
 
 use tokio::time::Instant;
 
-pub use self::rehearse::rehearse;
+pub use self::trial::run_trial;
 use otelcol::statements::pattern;
 
 use self::{file::TestFile, report::TestResult};

@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use super::{
-    admin::{Admin, wait},
+    admin::{AdminClient, wait},
     fail,
     status::{PATH, describe},
     write_streaming,
@@ -41,7 +41,7 @@ pub fn top(options: &TopOptions) -> ExitCode {
 
 async fn refresh(options: &TopOptions) -> Result<(), String> {
     let is_terminal = io::stdout().is_terminal();
-    let admin = Admin::at(&options.node.server);
+    let admin = AdminClient::at(&options.node.server);
     loop {
         let status = admin.get(PATH).await;
         let text = if is_terminal {

@@ -12,7 +12,7 @@ use syntax::{Diagnostic, Diagnostics, SourceFile};
 use super::{fail, sources::Sources};
 use crate::{
     alloy, app,
-    cli::{Output, ValidateOptions},
+    cli::{OutputFormat, ValidateOptions},
 };
 
 /// The suffix of Alloy's error for a reference to an unknown component.
@@ -45,14 +45,14 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
     let format_hint = sources.format_hint();
     let text = match options.output {
         // Every line of a file in another format is a syntax error; one is enough.
-        Output::Text if format_hint.is_some() => {
+        OutputFormat::Text if format_hint.is_some() => {
             let mut first = Diagnostics::default();
             first.extend(diagnostics.iter().take(1).cloned());
             first.render()
         }
-        Output::Text if options.report => report(&files, &diagnostics),
-        Output::Text => diagnostics.render(),
-        Output::Json => format!("{}\n", diagnostics.to_json()),
+        OutputFormat::Text if options.report => report(&files, &diagnostics),
+        OutputFormat::Text => diagnostics.render(),
+        OutputFormat::Json => format!("{}\n", diagnostics.to_json()),
     };
     if let Some(hint) = format_hint {
         let _ = writeln!(std::io::stderr(), "{hint}");

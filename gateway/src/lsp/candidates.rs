@@ -18,12 +18,12 @@ pub struct CompletionCandidates {
     /// Whether the cursor is in an attribute value.
     pub is_value: bool,
     /// The completions, best match first.
-    pub all: Vec<Candidate>,
+    pub all: Vec<CompletionCandidate>,
 }
 
 /// One completion.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Candidate {
+pub struct CompletionCandidate {
     /// The name shown in the list.
     pub label: String,
     /// A short description, such as the type.
@@ -81,7 +81,7 @@ pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> Completion
     }
 }
 
-fn candidate(choice: Suggestion, indent: &str) -> Candidate {
+fn candidate(choice: Suggestion, indent: &str) -> CompletionCandidate {
     // Replace each snippet placeholder with its default text.
     let mut text = String::new();
     let mut rest = choice.text.as_str();
@@ -98,7 +98,7 @@ fn candidate(choice: Suggestion, indent: &str) -> Candidate {
     text.push_str(rest);
     let text = text.replace('\n', &format!("\n{indent}"));
     let (before, behind) = text.split_once("$0").unwrap_or((&text, ""));
-    Candidate {
+    CompletionCandidate {
         text: (before.to_owned(), behind.to_owned()),
         label: choice.label,
         detail: choice.detail,

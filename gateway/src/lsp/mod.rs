@@ -29,7 +29,7 @@ use lsp_types::{
 use serde_json::{Value, json};
 
 use crate::graph::Stability;
-pub use candidates::{Candidate, CompletionCandidates, candidates};
+pub use candidates::{CompletionCandidate, CompletionCandidates, candidates};
 use documents::DocumentStore;
 
 /// Debounce delay for validation: longer than the gap between keystrokes, shorter than a pause in

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use super::TelemetryFamily;
 use crate::batch::{
-    Content, Entry, Labels, Loki, Otlp, Payload, Profile, Prometheus, Pyroscope, Stream,
+    Content, Entry, Labels, Loki, Otlp, Payload, Profile, Prometheus, PyroscopePayload, Stream,
 };
 
 /// Maps the top-level field of an OTLP request to its signal.
@@ -91,7 +91,7 @@ pub(crate) fn payloads(family: TelemetryFamily, texts: &[String]) -> Result<Vec<
                 )),
             });
             let profiles = profiles.collect::<Result<_, _>>()?;
-            Ok(vec![Payload::Pyroscope(Pyroscope::new(profiles))])
+            Ok(vec![Payload::Pyroscope(PyroscopePayload::new(profiles))])
         }
     }
 }

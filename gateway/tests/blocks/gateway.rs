@@ -112,7 +112,7 @@ impl Gateway {
     /// Sends a GET with these header lines, and returns the status and the response text.
     pub(crate) async fn get(&self, path: &str, headers: &[&str]) -> (u16, String) {
         let stream = TcpStream::connect(self.admin).await.unwrap();
-        ask(stream, path, headers).await.unwrap()
+        send_request(stream, path, headers).await.unwrap()
     }
 
     /// Sends a GET over TLS. Fails if the handshake or the connection fails.
@@ -124,11 +124,15 @@ impl Gateway {
         let stream = TcpStream::connect(self.admin).await?;
         let connector = TlsConnector::from(tls.config().unwrap());
         let name = "localhost".try_into().unwrap();
-        ask(connector.connect(name, stream).await?, path, &[]).await
+        send_request(connector.connect(name, stream).await?, path, &[]).await
     }
 }
 
-async fn ask<S>(mut stream: S, path: &str, headers: &[&str]) -> std::io::Result<(u16, String)>
+async fn send_request<S>(
+    mut stream: S,
+    path: &str,
+    headers: &[&str],
+) -> std::io::Result<(u16, String)>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {

@@ -3,7 +3,7 @@
 use std::{fs, sync::Arc};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use corten::net::tls::{ClientTls, Pem, Settings};
+use corten::net::tls::{ClientTls, PemSource, TlsSettings};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use test_support::TIMEOUT;
 
@@ -102,11 +102,11 @@ impl TestAuthority {
     /// A client that trusts this CA and presents the given certificate.
     fn client(&self, identity: Option<(String, String)>) -> ClientTls {
         let (certificate, key) = identity.unzip();
-        let settings = Settings {
-            ca: Some(Pem::Text(self.pem())),
-            certificate: certificate.map(Pem::Text),
-            key: key.map(Pem::Text),
-            ..Settings::default()
+        let settings = TlsSettings {
+            ca: Some(PemSource::Text(self.pem())),
+            certificate: certificate.map(PemSource::Text),
+            key: key.map(PemSource::Text),
+            ..TlsSettings::default()
         };
         ClientTls::new(settings, false, &["http/1.1"]).unwrap()
     }

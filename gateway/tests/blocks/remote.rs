@@ -11,7 +11,7 @@ use axum::{
     routing,
 };
 use other::remotecfg::messages::{
-    GetConfigRequest, GetConfigResponse, RegisterCollectorRequest, Status,
+    ConfigStatus, GetConfigRequest, GetConfigResponse, RegisterCollectorRequest,
     UnregisterCollectorRequest,
 };
 use prost::Message;
@@ -82,7 +82,7 @@ impl MockServer {
     }
 
     /// Waits until the gateway reports this status, and returns the error message.
-    async fn told(&self, status: Status) -> String {
+    async fn told(&self, status: ConfigStatus) -> String {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             let found = self.said.lock().unwrap().asked.iter().find_map(|request| {
@@ -216,7 +216,7 @@ async fn remote_configuration_runs_alongside_local_one() {
     let good = remote(receiver);
     let server = MockServer::start(&good).await;
     let gateway = Gateway::start(&block(&server.url, "first", "secret")).await;
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     send_log(receiver, "hello").await;
     {
         let said = server.said.lock().unwrap();
@@ -271,7 +271,7 @@ async fn remote_configuration_runs_alongside_local_one() {
         .load(&block(&server.url, "second", "secret"))
         .await
         .unwrap();
-    let reason = server.told(Status::Failed).await;
+    let reason = server.told(ConfigStatus::Failed).await;
     assert!(
         reason.contains("remotecfg:3:1: cannot find the definition"),
         "{reason}"
@@ -310,7 +310,7 @@ async fn unregisters_on_block_removal_and_shutdown() {
     let server = MockServer::start("otelcol.exporter.debug \"d\" { }").await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     gateway.load("").await.unwrap();
     let left = |times: usize| {
         let said = server.said.clone();
@@ -328,7 +328,7 @@ async fn unregisters_on_block_removal_and_shutdown() {
     left(1).await;
     server.set_content("otelcol.exporter.debug \"e\" { }");
     gateway.load(&text).await.unwrap();
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     gateway.app.drain().await;
     left(2).await;
     assert_eq!(server.said.lock().unwrap().left, ["gateway-1", "gateway-1"]);
@@ -340,7 +340,7 @@ async fn cached_configuration_runs_while_server_is_down() {
     let server = MockServer::start(&remote(receiver)).await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     server.task.abort();
     let gateway = gateway.restart(&text).await;
     shows(&gateway, COMPONENTS, "otelcol.receiver.otlp.r").await;
@@ -358,7 +358,7 @@ async fn hanging_or_invalid_server_keeps_configuration_running() {
     let server = MockServer::start(&remote(receiver)).await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     for (mood, words) in [
         (ResponseMode::Endless, "larger than"),
         (ResponseMode::Garbled, "failed to decode the response"),
@@ -388,7 +388,7 @@ async fn corrupt_cache_does_not_prevent_startup() {
     let server = MockServer::start("otelcol.exporter.debug \"d\" { }").await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     let kept = std::fs::read_dir(gateway.folder().join("remotecfg")).unwrap();
     let kept: Vec<_> = kept.map(|entry| entry.unwrap().path()).collect();
     assert_eq!(kept.len(), 1, "{kept:?}");
@@ -409,10 +409,10 @@ async fn polling_detects_changed_and_unchanged_configuration() {
     let text = block(&server.url, "first", "secret")
         .replace("remotecfg {", "remotecfg {\npoll_frequency = \"10s\"");
     let gateway = Gateway::start(&text).await;
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     shows(&gateway, "/metrics", "remotecfg_last_load_not_modified 1\n").await;
     server.set_content("otelcol.exporter.debug \"d\" {");
-    let reason = server.told(Status::Failed).await;
+    let reason = server.told(ConfigStatus::Failed).await;
     assert!(reason.contains("remotecfg:1"), "{reason}");
     let (_, metrics) = gateway.get("/metrics", &[]).await;
     assert!(
@@ -420,7 +420,7 @@ async fn polling_detects_changed_and_unchanged_configuration() {
         "{metrics}"
     );
     server.set_content("otelcol.exporter.debug \"d\" { }");
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     shows(&gateway, "/metrics", "remotecfg_last_load_successful 1\n").await;
     // A missing module is retried even if the remote configuration is unchanged.
     let module = gateway.folder().join("module.alloy");
@@ -429,10 +429,10 @@ async fn polling_detects_changed_and_unchanged_configuration() {
         module.display()
     );
     server.set_content(&import);
-    let reason = server.told(Status::Failed).await;
+    let reason = server.told(ConfigStatus::Failed).await;
     assert!(reason.contains("import.file.m"), "{reason}");
     std::fs::write(module, "").unwrap();
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
 }
 
 #[tokio::test]

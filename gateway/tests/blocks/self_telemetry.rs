@@ -19,11 +19,11 @@ type Bodies = mpsc::UnboundedSender<Bytes>;
 /// Starts a backend that accepts all OTLP requests, and returns its URL and the request bodies.
 pub(crate) async fn backend() -> (String, mpsc::UnboundedReceiver<Bytes>) {
     let (sender, bodies) = mpsc::unbounded_channel();
-    async fn take(State(bodies): State<Arc<Bodies>>, body: Bytes) {
+    async fn receive(State(bodies): State<Arc<Bodies>>, body: Bytes) {
         let _ = bodies.send(body);
     }
     let router = Router::new()
-        .route("/v1/{signal}", routing::post(take))
+        .route("/v1/{signal}", routing::post(receive))
         .with_state(Arc::new(sender));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

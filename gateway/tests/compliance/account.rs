@@ -14,7 +14,7 @@ use common::clock;
 use corten::{
     batch::{
         Batch, ConsumeFuture, Consumer, Content, Context, Entry, Labels, Loki, Otlp, Payload,
-        Profile, Prometheus, Pyroscope, Refusal, Staged, Stream,
+        Profile, Prometheus, PyroscopePayload, Refusal, Staged, Stream,
     },
     delivery::Intake,
     graph::ComponentContext,
@@ -214,7 +214,7 @@ fn samples() -> Vec<(&'static str, Payload)> {
         ),
         (
             "ProfilesReceiver",
-            Payload::Pyroscope(Pyroscope::new(profiles.into())),
+            Payload::Pyroscope(PyroscopePayload::new(profiles.into())),
         ),
         otlp(
             Signal::Logs,
@@ -236,7 +236,7 @@ fn empty() -> Vec<Payload> {
     let mut empty = vec![
         Loki::new(Vec::new()).into(),
         Payload::Prometheus(Prometheus::new(body.into(), written)),
-        Payload::Pyroscope(Pyroscope::new(Vec::new())),
+        Payload::Pyroscope(PyroscopePayload::new(Vec::new())),
     ];
     empty.extend(Signal::ALL.map(|signal| Otlp::plain(signal, 0, Bytes::new()).into()));
     empty

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs};
 
-use convert::{Conversion, Format};
+use convert::{ConversionResult, Format};
 use corten::{
     app,
     graph::Stability,
@@ -54,7 +54,7 @@ const NOT_CONVERTED: &[&str] = &[
     "prometheus.exporter.cloudwatch",
 ];
 
-fn converted() -> impl Iterator<Item = (&'static str, Conversion)> {
+fn converted() -> impl Iterator<Item = (&'static str, ConversionResult)> {
     FILES.iter().map(|(format, name)| {
         let path = format!(
             "{}/libs/convert/tests/pairs/{name}",

@@ -373,7 +373,7 @@ test "found" {
 }
 
 /// Runs `corten rehearse`, as the web UI does, and returns its output.
-fn rehearse(before: &str, after: &str) -> serde_json::Value {
+fn run_trial(before: &str, after: &str) -> serde_json::Value {
     let block = |stage: &str| {
         let head = "loki.process \"a\" {\n\tforward_to = [loki.echo.next.receiver]\n";
         format!("{head}\t{stage}\n}}\n")
@@ -400,7 +400,7 @@ fn rehearse(before: &str, after: &str) -> serde_json::Value {
 #[test]
 fn try_a_change_compares_before_and_after() {
     let drop = "stage.drop {\n\t\texpression = \"two\"\n\t}";
-    let answer = rehearse("", drop);
+    let answer = run_trial("", drop);
     let (one, two) = (r#"{job="a"} one"#, r#"{job="a"} two"#);
     assert_eq!(
         answer["before"]["Ok"],
@@ -409,7 +409,7 @@ fn try_a_change_compares_before_and_after() {
     );
     assert_eq!(answer["after"]["Ok"], serde_json::json!([one]), "{answer}");
 
-    let answer = rehearse("", "stage.dorp { }");
+    let answer = run_trial("", "stage.dorp { }");
     assert_eq!(answer["found"][0]["line"], 3, "{answer}");
     assert!(answer["after"].is_null(), "{answer}");
 }

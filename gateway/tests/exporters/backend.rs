@@ -27,7 +27,7 @@ pub(crate) type Answer = Response<Body>;
 
 /// A request that the backend received.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct ReceivedRequest {
     pub(crate) version: Version,
     pub(crate) method: Method,
     pub(crate) uri: Uri,
@@ -35,7 +35,7 @@ pub(crate) struct Seen {
     pub(crate) body: Bytes,
 }
 
-impl Seen {
+impl ReceivedRequest {
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers
             .get(name)
@@ -44,37 +44,39 @@ impl Seen {
 }
 
 /// Produces the response to a request.
-pub(crate) type Script = Arc<dyn Fn(&Seen) -> Answer + Send + Sync>;
+pub(crate) type Script = Arc<dyn Fn(&ReceivedRequest) -> Answer + Send + Sync>;
 
 /// A server on loopback that stops when dropped.
-pub(crate) struct Backend {
+pub(crate) struct MockBackend {
     pub(crate) address: SocketAddr,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    seen: Arc<Mutex<Vec<ReceivedRequest>>>,
     connections: Arc<AtomicUsize>,
     _tasks: JoinSet<()>,
 }
 
-impl Backend {
+impl MockBackend {
     /// Starts a backend with this script.
-    pub(crate) async fn start(script: impl Fn(&Seen) -> Answer + Send + Sync + 'static) -> Self {
+    pub(crate) async fn start(
+        script: impl Fn(&ReceivedRequest) -> Answer + Send + Sync + 'static,
+    ) -> Self {
         Self::listen(script, None, Duration::ZERO).await
     }
 
     /// Starts a backend that delays each response.
-    pub(crate) async fn slow(pause: Duration, script: fn(&Seen) -> Answer) -> Self {
+    pub(crate) async fn slow(pause: Duration, script: fn(&ReceivedRequest) -> Answer) -> Self {
         Self::listen(script, None, pause).await
     }
 
     /// Starts a backend with TLS.
     pub(crate) async fn secure(
         tls: Arc<rustls::ServerConfig>,
-        script: impl Fn(&Seen) -> Answer + Send + Sync + 'static,
+        script: impl Fn(&ReceivedRequest) -> Answer + Send + Sync + 'static,
     ) -> Self {
         Self::listen(script, Some(tls), Duration::ZERO).await
     }
 
     async fn listen(
-        script: impl Fn(&Seen) -> Answer + Send + Sync + 'static,
+        script: impl Fn(&ReceivedRequest) -> Answer + Send + Sync + 'static,
         tls: Option<Arc<rustls::ServerConfig>>,
         pause: Duration,
     ) -> Self {
@@ -120,12 +122,12 @@ impl Backend {
     }
 
     /// All requests so far.
-    pub(crate) fn seen(&self) -> Vec<Seen> {
+    pub(crate) fn seen(&self) -> Vec<ReceivedRequest> {
         self.seen.lock().unwrap().clone()
     }
 
     /// The only request. Panics if there is not exactly one.
-    pub(crate) fn only(&self) -> Seen {
+    pub(crate) fn only(&self) -> ReceivedRequest {
         let mut seen = self.seen();
         assert_eq!(seen.len(), 1, "{seen:?}");
         seen.remove(0)
@@ -139,7 +141,7 @@ impl Backend {
 
 type Service = tower::util::BoxCloneSyncService<Request<Incoming>, Answer, hyper::Error>;
 
-fn service(script: Script, seen: Arc<Mutex<Vec<Seen>>>, pause: Duration) -> Service {
+fn service(script: Script, seen: Arc<Mutex<Vec<ReceivedRequest>>>, pause: Duration) -> Service {
     let service = tower::service_fn(move |request: Request<Incoming>| {
         let (script, seen) = (script.clone(), Arc::clone(&seen));
         async move {
@@ -147,7 +149,7 @@ fn service(script: Script, seen: Arc<Mutex<Vec<Seen>>>, pause: Duration) -> Serv
             let body = body.collect().await?.to_bytes();
             let (version, method, uri, headers) =
                 (head.version, head.method, head.uri, head.headers);
-            let request = Seen {
+            let request = ReceivedRequest {
                 version,
                 method,
                 uri,
@@ -188,18 +190,18 @@ pub(crate) fn grpc(message: Option<Bytes>, status: &tonic::Status) -> Answer {
 }
 
 /// An empty success response.
-pub(crate) fn grpc_ok(_: &Seen) -> Answer {
+pub(crate) fn grpc_ok(_: &ReceivedRequest) -> Answer {
     grpc(Some(Bytes::from_static(&[0; 5])), &tonic::Status::ok(""))
 }
 
 /// A `CONNECT` proxy that records its request heads.
-pub(crate) struct Tunnels {
+pub(crate) struct ConnectProxy {
     pub(crate) address: SocketAddr,
     pub(crate) heads: Arc<Mutex<Vec<String>>>,
     _task: JoinSet<()>,
 }
 
-impl Tunnels {
+impl ConnectProxy {
     pub(crate) async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -15,7 +15,7 @@ use protos::otlp::{
 use test_support::{Gateway, eventually, until, wait_until};
 use tokio::time::sleep;
 
-use crate::backend::{Backend, grpc_ok};
+use crate::backend::{MockBackend, grpc_ok};
 
 const TRACES: u64 = 50;
 
@@ -76,7 +76,7 @@ fn request() -> Prepared {
 }
 
 /// The numbers of the spans that a backend has received.
-fn spans(backend: &Backend) -> BTreeSet<u64> {
+fn spans(backend: &MockBackend) -> BTreeSet<u64> {
     let requests = backend.seen().into_iter().map(|seen| {
         // Skip the gRPC frame header: one flag byte and four length bytes.
         ExportTraceServiceRequest::decode(seen.body.slice(5..)).unwrap()
@@ -94,7 +94,10 @@ async fn traces_stay_together_and_move_from_removed_backend() {
     let folder = tempfile::tempdir().unwrap();
     let free = ports::free(2).unwrap();
     let [receiver, gone] = [0, 1].map(|number| free[number].to_string());
-    let (one, two) = (Backend::start(grpc_ok).await, Backend::start(grpc_ok).await);
+    let (one, two) = (
+        MockBackend::start(grpc_ok).await,
+        MockBackend::start(grpc_ok).await,
+    );
     let [first, second] = [&one, &two].map(|backend| backend.address.to_string());
     let text = configuration(&receiver, &[first.clone(), second.clone(), gone]);
     let gateway = Gateway::start(folder.path(), &text, &[]).await.unwrap();
@@ -146,7 +149,7 @@ async fn full_backend_queue_refuses_instead_of_dropping() {
     let folder = tempfile::tempdir().unwrap();
     let free = ports::free(2).unwrap();
     let [receiver, gone] = [0, 1].map(|number| free[number].to_string());
-    let well = Backend::start(grpc_ok).await;
+    let well = MockBackend::start(grpc_ok).await;
     let text = configuration(&receiver, &[well.address.to_string(), gone]);
     let text = text.replace("client {", "queue { queue_size = 1 }\nclient {");
     let _gateway = Gateway::start(folder.path(), &text, &[]).await.unwrap();

@@ -14,12 +14,12 @@ use test_support::free_address;
 use tonic::{Code, Status};
 
 use super::{
-    backend::{Backend, grpc, grpc_ok, http},
+    backend::{MockBackend, grpc, grpc_ok, http},
     decode, message, request, word,
 };
 
 /// An exporter for a plaintext backend, with additional `client` arguments.
-fn exporter(backend: &Backend, client: &str) -> otlp::Backend {
+fn exporter(backend: &MockBackend, client: &str) -> otlp::GrpcBackend {
     let address = backend.address;
     arguments(&format!(
         "client {{ endpoint = \"{address}\"\n tls {{ insecure = true }}\n{client} }}"
@@ -27,8 +27,8 @@ fn exporter(backend: &Backend, client: &str) -> otlp::Backend {
     .unwrap()
 }
 
-fn arguments(text: &str) -> Result<otlp::Backend, String> {
-    otlp::Backend::new(&decode(text)?).map_err(|error| error.to_string())
+fn arguments(text: &str) -> Result<otlp::GrpcBackend, String> {
+    otlp::GrpcBackend::new(&decode(text)?).map_err(|error| error.to_string())
 }
 
 fn framed(compressed: bool, message: &[u8]) -> Bytes {
@@ -47,7 +47,7 @@ async fn frame_is_sent_unchanged() {
         (Codec::Zstd, "zstd"),
         (Codec::SnappyFramed, "snappy"),
     ] {
-        let backend = Backend::start(grpc_ok).await;
+        let backend = MockBackend::start(grpc_ok).await;
         let exporter = exporter(&backend, "headers = { \"X-Scope-OrgID\" = \"team\" }");
         let request = request(Signal::Traces, codec);
         assert_eq!(exporter.send(request.clone()).await, Verdict::Delivered);
@@ -81,7 +81,7 @@ async fn frame_is_sent_unchanged() {
 
 #[tokio::test]
 async fn each_signal_has_its_service() {
-    let backend = Backend::start(grpc_ok).await;
+    let backend = MockBackend::start(grpc_ok).await;
     let exporter = exporter(&backend, "");
     for signal in Signal::ALL {
         exporter.send(request(signal, Codec::Gzip)).await;
@@ -102,9 +102,9 @@ async fn each_signal_has_its_service() {
 /// The verdicts for a status sent in trailers, and in a trailers-only response.
 async fn verdicts(status: Status) -> [Verdict; 2] {
     let trailers = status.clone();
-    let with_trailers = Backend::start(move |_| grpc(None, &trailers)).await;
+    let with_trailers = MockBackend::start(move |_| grpc(None, &trailers)).await;
     let only_headers =
-        Backend::start(move |_| status.clone().into_http().map(|()| Default::default())).await;
+        MockBackend::start(move |_| status.clone().into_http().map(|()| Default::default())).await;
     let attempt = async |backend| {
         exporter(backend, "")
             .send(request(Signal::Logs, Codec::Gzip))
@@ -161,7 +161,7 @@ async fn partial_success_is_counted_even_if_compressed() {
     .encode();
     for codec in [Codec::Identity, Codec::Gzip] {
         let body = framed(codec != Codec::Identity, &codec.compress(&partial));
-        let backend = Backend::start(move |_| {
+        let backend = MockBackend::start(move |_| {
             let mut answer = grpc(Some(body.clone()), &Status::ok(""));
             answer
                 .headers_mut()
@@ -190,7 +190,7 @@ async fn non_grpc_response_is_classified_by_http_status() {
         (404, "pause"),
         (200, "retry"),
     ] {
-        let backend = Backend::start(move |_| http(status, &[], "<html>")).await;
+        let backend = MockBackend::start(move |_| http(status, &[], "<html>")).await;
         let verdict = exporter(&backend, "")
             .send(request(Signal::Logs, Codec::Gzip))
             .await;
@@ -200,7 +200,7 @@ async fn non_grpc_response_is_classified_by_http_status() {
 
 #[tokio::test]
 async fn connection_failure_and_timeout_are_retried() {
-    let backend = Backend::start(grpc_ok).await;
+    let backend = MockBackend::start(grpc_ok).await;
     let address = backend.address;
     drop(backend);
     let client = format!("client {{ endpoint = \"http://{address}\" }}");
@@ -214,7 +214,7 @@ async fn connection_failure_and_timeout_are_retried() {
         "{verdict:?}"
     );
 
-    let backend = Backend::slow(Duration::from_secs(30), grpc_ok).await;
+    let backend = MockBackend::slow(Duration::from_secs(30), grpc_ok).await;
     let client = format!(
         "timeout = \"50ms\"\nclient {{ endpoint = \"http://{}\" }}",
         backend.address
@@ -248,7 +248,7 @@ async fn wait_for_ready_waits_for_backend_to_start() {
 
 #[tokio::test]
 async fn busy_connection_opens_a_second_one() {
-    let backend = Backend::slow(Duration::from_millis(300), grpc_ok).await;
+    let backend = MockBackend::slow(Duration::from_millis(300), grpc_ok).await;
     let exporter = exporter(&backend, "");
     let attempts = (0..10).map(|_| exporter.send(request(Signal::Logs, Codec::Gzip)));
     for verdict in futures::future::join_all(attempts).await {
@@ -259,7 +259,7 @@ async fn busy_connection_opens_a_second_one() {
 
 #[tokio::test]
 async fn authority_can_differ_from_address() {
-    let backend = Backend::start(grpc_ok).await;
+    let backend = MockBackend::start(grpc_ok).await;
     let exporter = exporter(&backend, "authority = \"tempo.internal\"");
     assert_eq!(
         exporter.send(request(Signal::Logs, Codec::Gzip)).await,
@@ -451,12 +451,12 @@ fn accepts_all_alloy_grpc_arguments() {
         (merging.items, merging.items_max, merging.wait_milliseconds),
         (100, 0, 1000)
     );
-    assert!(otlp::Backend::new(&arguments).is_ok());
+    assert!(otlp::GrpcBackend::new(&arguments).is_ok());
 }
 
 #[tokio::test]
 async fn zero_timeout_sends_no_deadline() {
-    let backend = Backend::start(grpc_ok).await;
+    let backend = MockBackend::start(grpc_ok).await;
     let text = format!(
         "timeout = \"0s\"\nclient {{ endpoint = \"http://{}\" }}",
         backend.address

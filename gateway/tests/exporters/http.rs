@@ -14,16 +14,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{
     PAYLOAD,
-    backend::{Answer, Backend, Seen, Tunnels, http},
+    backend::{Answer, ConnectProxy, MockBackend, ReceivedRequest, http},
     decode, message, request, word,
 };
 
-fn ok(_: &Seen) -> Answer {
+fn ok(_: &ReceivedRequest) -> Answer {
     http(200, &[("content-type", "application/x-protobuf")], "")
 }
 
 /// An exporter for a backend, with additional arguments inside and outside its `client` block.
-fn exporter(backend: &Backend, client: &str, beside: &str) -> otlphttp::Backend {
+fn exporter(backend: &MockBackend, client: &str, beside: &str) -> otlphttp::OtlpHttpBackend {
     let address = backend.address;
     arguments(&format!(
         "client {{ endpoint = \"http://{address}\"\n{client} }}\n{beside}"
@@ -31,8 +31,8 @@ fn exporter(backend: &Backend, client: &str, beside: &str) -> otlphttp::Backend 
     .unwrap()
 }
 
-fn arguments(text: &str) -> Result<otlphttp::Backend, String> {
-    otlphttp::Backend::new(&decode(text)?).map_err(|error| error.to_string())
+fn arguments(text: &str) -> Result<otlphttp::OtlpHttpBackend, String> {
+    otlphttp::OtlpHttpBackend::new(&decode(text)?).map_err(|error| error.to_string())
 }
 
 #[tokio::test]
@@ -46,7 +46,7 @@ async fn frame_is_sent_unchanged() {
         ("zlib", Codec::Deflate, "deflate"),
         ("deflate", Codec::Deflate, "deflate"),
     ] {
-        let backend = Backend::start(ok).await;
+        let backend = MockBackend::start(ok).await;
         let client = format!("compression = \"{compression}\"\n headers = {{ a = \"b\" }}");
         let exporter = exporter(&backend, &client, "");
         let request = request(Signal::Metrics, codec);
@@ -72,7 +72,7 @@ async fn frame_is_sent_unchanged() {
 
 #[tokio::test]
 async fn each_signal_goes_to_its_path_or_its_own_url() {
-    let backend = Backend::start(ok).await;
+    let backend = MockBackend::start(ok).await;
     let address = backend.address;
     let text = format!(
         "client {{ endpoint = \"http://{address}/otlp/\" }}
@@ -96,7 +96,7 @@ async fn each_signal_goes_to_its_path_or_its_own_url() {
 
 #[tokio::test]
 async fn invalid_endpoint_affects_only_signals_without_own_url() {
-    let backend = Backend::start(ok).await;
+    let backend = MockBackend::start(ok).await;
     let own = format!("metrics_endpoint = \"http://{}/m\"", backend.address);
     assert!(arguments(&format!("client {{ endpoint = \"\" }}\n{own}")).is_ok());
     let exporter = arguments(&format!("client {{ endpoint = \"ignore\" }}\n{own}")).unwrap();
@@ -133,7 +133,7 @@ async fn status_determines_verdict() {
         (500, vec![], "oops", "failed"),
         (503, vec![], "", "retry"),
     ] {
-        let backend = Backend::start(move |_| http(status, &headers, body)).await;
+        let backend = MockBackend::start(move |_| http(status, &headers, body)).await;
         let verdict = exporter(&backend, "", "")
             .send(request(Signal::Logs, Codec::Gzip))
             .await;
@@ -157,7 +157,7 @@ async fn a_partial_success_is_counted() {
         ("application/json", Bytes::from(json)),
     ] {
         let backend =
-            Backend::start(move |_| http(200, &[("content-type", content_type)], body.clone()))
+            MockBackend::start(move |_| http(200, &[("content-type", content_type)], body.clone()))
                 .await;
         let verdict = exporter(&backend, "", "")
             .send(request(Signal::Logs, Codec::Gzip))
@@ -174,9 +174,9 @@ async fn a_partial_success_is_counted() {
 
 #[tokio::test]
 async fn redirects_are_not_followed() {
-    let elsewhere = Backend::start(ok).await;
+    let elsewhere = MockBackend::start(ok).await;
     let location = format!("http://{}/v1/logs", elsewhere.address);
-    let backend = Backend::start(move |_| http(308, &[("location", &location)], "")).await;
+    let backend = MockBackend::start(move |_| http(308, &[("location", &location)], "")).await;
     let exporter = exporter(&backend, "headers = { Authorization = \"Bearer t\" }", "");
     let verdict = exporter.send(request(Signal::Logs, Codec::Gzip)).await;
     assert_eq!(word(&verdict), "pause");
@@ -188,12 +188,12 @@ async fn redirects_are_not_followed() {
 async fn oversized_response_is_truncated() {
     let body = Bytes::from(vec![b'x'; 9 << 20]);
     let sent = body.clone();
-    let backend = Backend::start(move |_| http(200, &[], sent.clone())).await;
+    let backend = MockBackend::start(move |_| http(200, &[], sent.clone())).await;
     let verdict = exporter(&backend, "", "")
         .send(request(Signal::Logs, Codec::Gzip))
         .await;
     assert_eq!(verdict, Verdict::Delivered);
-    let backend = Backend::start(move |_| http(503, &[], body.clone())).await;
+    let backend = MockBackend::start(move |_| http(503, &[], body.clone())).await;
     let verdict = exporter(&backend, "", "")
         .send(request(Signal::Logs, Codec::Gzip))
         .await;
@@ -237,7 +237,7 @@ async fn truncated_response_is_retried() {
 
 #[tokio::test]
 async fn connection_error_names_the_address() {
-    let backend = Backend::start(ok).await;
+    let backend = MockBackend::start(ok).await;
     let (address, exporter) = (backend.address, exporter(&backend, "", ""));
     drop(backend);
     let verdict = exporter.send(request(Signal::Logs, Codec::Gzip)).await;
@@ -250,7 +250,7 @@ async fn connection_error_names_the_address() {
 
 #[tokio::test]
 async fn timeout_is_retried() {
-    let backend = Backend::slow(Duration::from_secs(30), ok).await;
+    let backend = MockBackend::slow(Duration::from_secs(30), ok).await;
     let exporter = exporter(&backend, "timeout = \"50ms\"", "");
     let verdict = exporter.send(request(Signal::Logs, Codec::Gzip)).await;
     assert!(
@@ -302,7 +302,7 @@ fn log_request(body: &str) -> Request {
 async fn json_encoding_converts_stored_protobuf() {
     // Below and above the size at which encoding moves to another thread.
     for length in [10, 100_000] {
-        let backend = Backend::start(ok).await;
+        let backend = MockBackend::start(ok).await;
         let exporter = exporter(&backend, "", "encoding = \"json\"");
         let text = "a".repeat(length);
         assert_eq!(exporter.send(log_request(&text)).await, Verdict::Delivered);
@@ -323,7 +323,7 @@ async fn compression_level_is_honoured() {
         .collect();
     let mut sizes = Vec::new();
     for level in [1, 9] {
-        let backend = Backend::start(ok).await;
+        let backend = MockBackend::start(ok).await;
         let client = format!("compression_params {{ level = {level} }}");
         let exporter = exporter(&backend, &client, "");
         exporter.send(log_request(&text)).await;
@@ -341,7 +341,8 @@ async fn cookies_are_sent_only_if_enabled() {
         ("cookies { }", ""),
         ("", ""),
     ] {
-        let backend = Backend::start(|_| http(200, &[("set-cookie", "lb=7; Path=/")], "")).await;
+        let backend =
+            MockBackend::start(|_| http(200, &[("set-cookie", "lb=7; Path=/")], "")).await;
         let exporter = exporter(&backend, wanted, "");
         for _ in 0..2 {
             exporter.send(request(Signal::Logs, Codec::Gzip)).await;
@@ -356,7 +357,7 @@ async fn cookies_are_sent_only_if_enabled() {
 
 #[tokio::test]
 async fn host_header_can_differ_from_address() {
-    let backend = Backend::start(ok).await;
+    let backend = MockBackend::start(ok).await;
     let exporter = exporter(&backend, "headers = { Host = \"tempo.internal\" }", "");
     exporter.send(request(Signal::Logs, Codec::Gzip)).await;
     assert_eq!(backend.only().header("host"), "tempo.internal");
@@ -369,7 +370,7 @@ async fn connection_reuse_and_limits_follow_arguments() {
         ("disable_keep_alives = true", 3, 8),
         ("max_conns_per_host = 2", 1, 2),
     ] {
-        let backend = Backend::slow(Duration::from_millis(50), ok).await;
+        let backend = MockBackend::slow(Duration::from_millis(50), ok).await;
         let exporter = exporter(&backend, client, "");
         for _ in 0..3 {
             exporter.send(request(Signal::Logs, Codec::Gzip)).await;
@@ -386,7 +387,7 @@ async fn connection_reuse_and_limits_follow_arguments() {
 
 #[tokio::test]
 async fn buffer_sizes_do_not_change_the_body() {
-    let backend = Backend::start(ok).await;
+    let backend = MockBackend::start(ok).await;
     let client =
         "read_buffer_size = \"4KiB\"\n write_buffer_size = \"64KiB\"\n compression = \"none\"";
     let exporter = exporter(&backend, client, "");
@@ -399,7 +400,7 @@ async fn buffer_sizes_do_not_change_the_body() {
 
 #[tokio::test]
 async fn plain_requests_are_sent_to_the_proxy() {
-    let proxy = Backend::start(ok).await;
+    let proxy = MockBackend::start(ok).await;
     let text = format!(
         "client {{ endpoint = \"http://backend.invalid:4318\"
                    proxy_url = \"http://me:pass@{}\" }}",
@@ -418,7 +419,7 @@ async fn plain_requests_are_sent_to_the_proxy() {
 
 #[tokio::test]
 async fn proxy_error_names_the_proxy() {
-    let proxy = Backend::start(|_| http(407, &[], "")).await;
+    let proxy = MockBackend::start(|_| http(407, &[], "")).await;
     let text = format!(
         "client {{ endpoint = \"https://backend.invalid\"\n proxy_url = \"http://{}\" }}",
         proxy.address
@@ -429,7 +430,7 @@ async fn proxy_error_names_the_proxy() {
         .await;
     let expected = format!("proxy http://{}/: ", proxy.address);
     assert!(message(&verdict).contains(&expected), "{verdict:?}");
-    let tunnels = Tunnels::start().await;
+    let tunnels = ConnectProxy::start().await;
     assert!(tunnels.heads.lock().unwrap().is_empty());
 }
 
@@ -520,5 +521,5 @@ fn accepts_all_alloy_http_arguments() {
         (merging.items, merging.items_max, merging.wait_milliseconds),
         (2000, 3000, 200)
     );
-    assert!(otlphttp::Backend::new(&arguments).is_ok());
+    assert!(otlphttp::OtlpHttpBackend::new(&arguments).is_ok());
 }

@@ -7,29 +7,29 @@ use corten::{
     delivery::{Destination, Request, Verdict},
     net::{
         client_certificates::ClientCertificates,
-        tls::{Pem, ServerTls, Settings},
+        tls::{PemSource, ServerTls, TlsSettings},
     },
 };
 use http::{HeaderMap, Version};
 use otelcol::{
-    ClientAuth, Handler,
+    AuthHandler, ClientAuth,
     exporter::{otlp, otlphttp},
 };
 use protos::Signal;
 use syntax::{Object, ToValue};
 
 use super::{
-    backend::{Answer, Backend, Seen, Tunnels, grpc_ok, http},
+    backend::{Answer, ConnectProxy, MockBackend, ReceivedRequest, grpc_ok, http},
     decode, decode_in, message, request, word,
 };
 
 /// A certificate with its key.
-struct Identity {
+struct TlsIdentity {
     certificate: String,
     key: String,
 }
 
-impl Identity {
+impl TlsIdentity {
     fn of(name: &str) -> Self {
         let made = rcgen::generate_simple_self_signed(vec![name.to_owned()]).unwrap();
         Self {
@@ -41,16 +41,16 @@ impl Identity {
     /// A server configuration that presents this certificate, and requires the client's if one is
     /// given.
     fn serve(&self, client: Option<&Self>) -> Arc<rustls::ServerConfig> {
-        let settings = Settings {
-            certificate: Some(Pem::Text(self.certificate.clone())),
-            key: Some(Pem::Text(self.key.clone())),
-            ..Settings::default()
+        let settings = TlsSettings {
+            certificate: Some(PemSource::Text(self.certificate.clone())),
+            key: Some(PemSource::Text(self.key.clone())),
+            ..TlsSettings::default()
         };
         let clients = match client {
             None => ClientCertificates::Unasked,
             Some(client) => ClientCertificates::Checked {
                 required: true,
-                authorities: Some(Pem::Text(client.certificate.clone())),
+                authorities: Some(PemSource::Text(client.certificate.clone())),
             },
         };
         ServerTls::new(settings, clients, &["h2", "http/1.1"])
@@ -68,32 +68,32 @@ impl Identity {
 }
 
 /// The arguments that make a client trust a server.
-fn trusting(server: &Identity) -> String {
+fn trusting(server: &TlsIdentity) -> String {
     format!("ca_pem = `{}`", server.certificate)
 }
 
-fn ok(_: &Seen) -> Answer {
+fn ok(_: &ReceivedRequest) -> Answer {
     http(200, &[], "")
 }
 
 async fn send_grpc(endpoint: &str, tls: &str) -> Verdict {
     let text = format!("client {{ endpoint = \"{endpoint}\"\n tls {{ {tls} }} }}");
-    let backend = otlp::Backend::new(&decode(&text).unwrap()).unwrap();
+    let backend = otlp::GrpcBackend::new(&decode(&text).unwrap()).unwrap();
     backend.send(request(Signal::Logs, Codec::Gzip)).await
 }
 
 async fn send_http(endpoint: &str, client: &str, tls: &str) -> Verdict {
     let text =
         format!("client {{ endpoint = \"https://{endpoint}\"\n{client}\n tls {{ {tls} }} }}");
-    let backend = otlphttp::Backend::new(&decode(&text).unwrap()).unwrap();
+    let backend = otlphttp::OtlpHttpBackend::new(&decode(&text).unwrap()).unwrap();
     backend.send(request(Signal::Logs, Codec::Gzip)).await
 }
 
 #[tokio::test]
 async fn only_trusted_servers_receive_data() {
-    let (server, other) = (Identity::of("127.0.0.1"), Identity::of("127.0.0.1"));
-    let grpc = Backend::secure(server.serve(None), grpc_ok).await;
-    let plain = Backend::secure(server.serve(None), ok).await;
+    let (server, other) = (TlsIdentity::of("127.0.0.1"), TlsIdentity::of("127.0.0.1"));
+    let grpc = MockBackend::secure(server.serve(None), grpc_ok).await;
+    let plain = MockBackend::secure(server.serve(None), ok).await;
     let (grpc_at, plain_at) = (grpc.address.to_string(), plain.address.to_string());
     for (tls, is_trusted) in [
         (trusting(&server), true),
@@ -130,8 +130,8 @@ async fn only_trusted_servers_receive_data() {
 
 #[tokio::test]
 async fn server_name_defaults_to_endpoint_host() {
-    let server = Identity::of("tempo.example");
-    let backend = Backend::secure(server.serve(None), grpc_ok).await;
+    let server = TlsIdentity::of("tempo.example");
+    let backend = MockBackend::secure(server.serve(None), grpc_ok).await;
     let address = backend.address.to_string();
     let tls = trusting(&server);
     assert_eq!(word(&send_grpc(&address, &tls).await), "retry");
@@ -141,26 +141,26 @@ async fn server_name_defaults_to_endpoint_host() {
 
 #[tokio::test]
 async fn client_presents_its_certificate() {
-    let (server, client) = (Identity::of("127.0.0.1"), Identity::of("client"));
-    let backend = Backend::secure(server.serve(Some(&client)), grpc_ok).await;
+    let (server, client) = (TlsIdentity::of("127.0.0.1"), TlsIdentity::of("client"));
+    let backend = MockBackend::secure(server.serve(Some(&client)), grpc_ok).await;
     let address = backend.address.to_string();
     let tls = trusting(&server);
     assert_eq!(word(&send_grpc(&address, &tls).await), "retry");
     let known = format!("{tls}\n{}", client.shown());
     assert_eq!(send_grpc(&address, &known).await, Verdict::Delivered);
-    let stranger = format!("{tls}\n{}", Identity::of("client").shown());
+    let stranger = format!("{tls}\n{}", TlsIdentity::of("client").shown());
     assert_eq!(word(&send_grpc(&address, &stranger).await), "retry");
 }
 
 #[tokio::test]
 async fn http2_is_used_if_offered_and_enabled() {
-    let server = Identity::of("127.0.0.1");
+    let server = TlsIdentity::of("127.0.0.1");
     for (client, version) in [
         ("", Version::HTTP_2),
         ("force_attempt_http2 = false", Version::HTTP_11),
         ("headers = { Host = \"tempo.internal\" }", Version::HTTP_11),
     ] {
-        let backend = Backend::secure(server.serve(None), ok).await;
+        let backend = MockBackend::secure(server.serve(None), ok).await;
         let verdict = send_http(&backend.address.to_string(), client, &trusting(&server)).await;
         assert_eq!(verdict, Verdict::Delivered, "{client}");
         assert_eq!(backend.only().version, version, "{client}");
@@ -169,9 +169,9 @@ async fn http2_is_used_if_offered_and_enabled() {
 
 #[tokio::test]
 async fn tls_is_tunnelled_through_proxy() {
-    let server = Identity::of("127.0.0.1");
-    let backend = Backend::secure(server.serve(None), ok).await;
-    let proxy = Tunnels::start().await;
+    let server = TlsIdentity::of("127.0.0.1");
+    let backend = MockBackend::secure(server.serve(None), ok).await;
+    let proxy = ConnectProxy::start().await;
     let client = format!("proxy_url = \"http://me:pass@{}\"", proxy.address);
     let address = backend.address.to_string();
     let verdict = send_http(&address, &client, &trusting(&server)).await;
@@ -191,11 +191,11 @@ async fn tls_is_tunnelled_through_proxy() {
 }
 
 /// Forwards a client header as the authorization.
-struct Passing {
+struct HeaderForwarder {
     is_secret: bool,
 }
 
-impl ClientAuth for Passing {
+impl ClientAuth for HeaderForwarder {
     fn apply(&self, metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
         let value = metadata
             .values("who")
@@ -215,7 +215,11 @@ impl ClientAuth for Passing {
 }
 
 fn scope(is_secret: bool) -> Object {
-    let handler = Handler::auth(&"auth".into(), Some(Arc::new(Passing { is_secret })), None);
+    let handler = AuthHandler::auth(
+        &"auth".into(),
+        Some(Arc::new(HeaderForwarder { is_secret })),
+        None,
+    );
     let mut scope = Object::default();
     scope.insert("creds".to_owned(), handler.to_value());
     scope
@@ -231,19 +235,20 @@ fn from(who: &str) -> Request {
 
 #[tokio::test]
 async fn credentials_come_from_the_handler_for_each_request() {
-    let grpc = Backend::start(grpc_ok).await;
+    let grpc = MockBackend::start(grpc_ok).await;
     let text = format!(
         "client {{ endpoint = \"http://{}\"\n auth = creds }}",
         grpc.address
     );
     let arguments = decode_in(&text, &scope(false)).unwrap();
-    let to_grpc = otlp::Backend::new(&arguments).unwrap();
-    let plain = Backend::start(ok).await;
+    let to_grpc = otlp::GrpcBackend::new(&arguments).unwrap();
+    let plain = MockBackend::start(ok).await;
     let text = format!(
         "client {{ endpoint = \"http://{}\"\n auth = creds }}",
         plain.address
     );
-    let to_plain = otlphttp::Backend::new(&decode_in(&text, &scope(true)).unwrap()).unwrap();
+    let to_plain =
+        otlphttp::OtlpHttpBackend::new(&decode_in(&text, &scope(true)).unwrap()).unwrap();
     for who in ["a", "b"] {
         assert_eq!(to_grpc.send(from(who)).await, Verdict::Delivered);
         assert_eq!(to_plain.send(from(who)).await, Verdict::Delivered);
@@ -272,14 +277,14 @@ async fn credentials_come_from_the_handler_for_each_request() {
 
 #[tokio::test]
 async fn grpc_refuses_to_send_secrets_in_plaintext() {
-    let grpc = Backend::start(grpc_ok).await;
+    let grpc = MockBackend::start(grpc_ok).await;
     let text = format!(
         "client {{ endpoint = \"{}\"\n auth = creds\n tls {{ insecure = true }} }}",
         grpc.address
     );
     for (is_secret, expected) in [(true, "unready"), (false, "delivered")] {
         let arguments = decode_in(&text, &scope(is_secret)).unwrap();
-        let backend = otlp::Backend::new(&arguments).unwrap();
+        let backend = otlp::GrpcBackend::new(&arguments).unwrap();
         let verdict = backend.send(from("a")).await;
         assert_eq!(word(&verdict), expected);
         assert_eq!(message(&verdict).contains("unencrypted"), is_secret);
@@ -292,7 +297,7 @@ fn storage_and_auth_handlers_are_not_interchangeable() {
     let mut scope = scope(false);
     scope.insert(
         "disk".to_owned(),
-        Handler::of_storage(&"disk".into(), None).to_value(),
+        AuthHandler::of_storage(&"disk".into(), None).to_value(),
     );
     let decode = |text: &str| decode_in::<otlphttp::Arguments>(text, &scope);
     let client = "client { endpoint = \"http://a\" }";
@@ -304,7 +309,7 @@ fn storage_and_auth_handlers_are_not_interchangeable() {
         "{refusal}"
     );
     let arguments = decode("client { endpoint = \"http://a\"\n auth = disk }").unwrap();
-    let refusal = otlphttp::Backend::new(&arguments)
+    let refusal = otlphttp::OtlpHttpBackend::new(&arguments)
         .err()
         .unwrap()
         .to_string();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kafka::stand_in::Broker;
+use kafka::stand_in::MockBroker;
 use test_support::{
     ReceiverGateway, free_port,
     loki::{Loki, ResponseMode},
@@ -57,7 +57,7 @@ fn lines(loki: &Loki, partition: usize) -> Vec<String> {
 async fn each_record_is_read_once_across_kills() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let broker = Broker::start(&[("events", 2), ("others", 1)]).await;
+    let broker = MockBroker::start(&[("events", 2), ("others", 1)]).await;
     broker.admit("reader", "secret");
     broker.write("others", 0, &["unrelated record"]);
     broker.write("events", 0, &["one", "two"]);
@@ -89,7 +89,7 @@ async fn each_record_is_read_once_across_kills() {
 async fn invalid_password_is_reported_and_fixed_by_reload() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let broker = Broker::start(&[("events", 1)]).await;
+    let broker = MockBroker::start(&[("events", 1)]).await;
     broker.admit("reader", "secret");
     broker.write("events", 0, &["one"]);
     let wrong = config(&address, &broker.place(), "guessed");

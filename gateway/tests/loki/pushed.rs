@@ -16,7 +16,7 @@ const OUTPUT: &str = "output {
 }";
 
 /// Writes to a server and returns its first response bytes.
-async fn ask(address: &str, bytes: &[u8]) -> Vec<u8> {
+async fn send_request(address: &str, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(bytes).await.unwrap();
     let mut answer = vec![0; 4096];
@@ -92,9 +92,15 @@ async fn fluent_forward_chunks_are_acknowledged() {
     let mut event = b"\x93\xa1t\x91\x92\xce".to_vec();
     event.extend(1_700_000_000_u32.to_be_bytes());
     event.extend(b"\x81\xa3log\xa4line\x81\xa5chunk\xa1c");
-    assert_eq!(ask(&gateway.api, &event).await, b"\x81\xa3ack\xa1c");
+    assert_eq!(
+        send_request(&gateway.api, &event).await,
+        b"\x81\xa3ack\xa1c"
+    );
     // Invalid data closes the connection without a response.
-    assert_eq!(ask(&gateway.api, b"\xc1GET / HTTP/1.1\r\n").await, b"");
+    assert_eq!(
+        send_request(&gateway.api, b"\xc1GET / HTTP/1.1\r\n").await,
+        b""
+    );
     let found = arrived(&loki, 1).await;
     assert_eq!(found["line"].1, r#"{exporter="OTLP", fluent_tag="t"}"#);
     let heartbeat = UdpSocket::bind("127.0.0.1:0").await.unwrap();

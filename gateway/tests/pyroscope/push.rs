@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use bytes::Bytes;
-use corten::net::grpc::{self, Message};
+use corten::net::grpc::{self, GrpcMessage};
 use http::{Request, StatusCode};
 use http_body_util::Full;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -152,7 +152,7 @@ async fn call(
     gateway: &ReceiverGateway,
     compressed: bool,
     bytes: Vec<u8>,
-) -> Result<Message, Status> {
+) -> Result<GrpcMessage, Status> {
     let stream = tokio::net::TcpStream::connect(&gateway.api).await.unwrap();
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream))
@@ -170,7 +170,7 @@ async fn call(
 
 fn framed(compressed: bool, bytes: Vec<u8>) -> Bytes {
     let bytes = bytes.into();
-    grpc::frame(&Message { compressed, bytes })
+    grpc::frame(&GrpcMessage { compressed, bytes })
 }
 
 #[tokio::test]

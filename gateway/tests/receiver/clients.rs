@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use corten::net::grpc::{self, Message};
+use corten::net::grpc::{self, GrpcMessage};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -86,7 +86,7 @@ pub(crate) async fn call(
     compressed: bool,
     message: impl Into<Bytes>,
 ) -> Result<Bytes, Status> {
-    let framed = grpc::frame(&Message {
+    let framed = grpc::frame(&GrpcMessage {
         compressed,
         bytes: message.into(),
     });

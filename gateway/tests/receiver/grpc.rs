@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use corten::{
     batch::Codec,
-    net::grpc::{Message, frame},
+    net::grpc::{GrpcMessage, frame},
 };
 use protos::{Signal, response::PartialSuccess};
 use tonic::Code;
@@ -151,7 +151,7 @@ async fn malformed_calls_get_specific_errors() {
     let gateway = Gateway::start("grpc_calls", GatewaySetup::default()).await;
     let logs = method(Signal::Logs);
     let message = |bytes: &'static [u8], compressed| {
-        frame(&Message {
+        frame(&GrpcMessage {
             compressed,
             bytes: Bytes::from_static(bytes),
         })

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corten::net::{
-    grpc::{self, Message},
+    grpc::{self, GrpcMessage},
     server::HEADER_TIMEOUT,
 };
 use futures::future::join_all;
@@ -44,7 +44,7 @@ async fn begin(client: &SendRequest<Bytes>, bytes: Bytes) -> (ResponseFuture, Se
     let mut client = client.clone().ready().await.unwrap();
     let (response, mut stream) = client.send_request(head.unwrap(), false).unwrap();
     let compressed = false;
-    let message = grpc::frame(&Message { compressed, bytes });
+    let message = grpc::frame(&GrpcMessage { compressed, bytes });
     stream.send_data(message, true).unwrap();
     (response, stream)
 }

@@ -4,8 +4,8 @@ use std::{fs, net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use corten::net::{
-    grpc::{Message, frame},
-    tls::{ClientTls, Pem, Settings},
+    grpc::{GrpcMessage, frame},
+    tls::{ClientTls, PemSource, TlsSettings},
 };
 use protos::Signal;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -45,11 +45,11 @@ impl TestAuthority {
 /// Builds client TLS settings that trust `ca` and optionally present a certificate.
 fn client(ca: &TestAuthority, identity: Option<(String, String)>) -> ClientTls {
     let (certificate, key) = identity.unzip();
-    let settings = Settings {
-        ca: Some(Pem::Text(ca.pem())),
-        certificate: certificate.map(Pem::Text),
-        key: key.map(Pem::Text),
-        ..Settings::default()
+    let settings = TlsSettings {
+        ca: Some(PemSource::Text(ca.pem())),
+        certificate: certificate.map(PemSource::Text),
+        key: key.map(PemSource::Text),
+        ..TlsSettings::default()
     };
     ClientTls::new(settings, false, &["h2"]).unwrap()
 }
@@ -69,7 +69,7 @@ async fn sends(address: SocketAddr, tls: &ClientTls) -> bool {
         return false;
     };
     let bytes = Bytes::from(request(Signal::Logs, 1));
-    let framed = frame(&Message {
+    let framed = frame(&GrpcMessage {
         compressed: false,
         bytes,
     });

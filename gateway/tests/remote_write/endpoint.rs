@@ -119,7 +119,7 @@ impl MockEndpoint {
         let address = listener.local_addr().unwrap();
         let shared = Arc::new(EndpointState::default());
         *shared.knows_v2.lock().unwrap() = true;
-        let router = Router::new().fallback(take).with_state(shared.clone());
+        let router = Router::new().fallback(receive).with_state(shared.clone());
         let serving = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
         Self {
             address,
@@ -183,7 +183,7 @@ impl MockEndpoint {
     }
 }
 
-async fn take(
+async fn receive(
     State(shared): State<Arc<EndpointState>>,
     headers: HeaderMap,
     body: Bytes,

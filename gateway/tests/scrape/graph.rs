@@ -15,7 +15,7 @@ use corten::{
 use otelcol::{exporter::prometheus as from_otlp, receiver::prometheus as to_otlp};
 use prometheus::{
     MetricsReceiver, ReceiverExports,
-    exporter::{self, Exporter},
+    exporter::{self, ExporterComponent},
     operator, relabel, scrape,
 };
 use protos::prometheus::{is_stale, series};
@@ -25,10 +25,13 @@ use tokio::task::JoinSet;
 const TABLE: &[Definition] = &[
     Definition::component::<from_otlp::Component>("otelcol.exporter.prometheus", STABLE),
     Definition::component::<to_otlp::Component>("otelcol.receiver.prometheus", STABLE),
-    Definition::component::<Exporter<exporter::redis::Server>>("prometheus.exporter.redis", STABLE),
+    Definition::component::<ExporterComponent<exporter::redis::RedisSource>>(
+        "prometheus.exporter.redis",
+        STABLE,
+    ),
     Definition::component::<exporter::own::Component>("prometheus.exporter.self", STABLE),
     Definition::component::<exporter::r#static::Component>("prometheus.exporter.static", STABLE),
-    Definition::component::<Exporter<exporter::statsd::Server>>(
+    Definition::component::<ExporterComponent<exporter::statsd::StatsdServer>>(
         "prometheus.exporter.statsd",
         STABLE,
     ),

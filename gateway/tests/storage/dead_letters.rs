@@ -25,13 +25,13 @@ impl RejectingBackend {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let router = Router::new()
-            .route("/v1/logs", post(Self::take))
+            .route("/v1/logs", post(Self::receive))
             .with_state(self.clone());
         tokio::spawn(async move { axum::serve(listener, router).await });
         address
     }
 
-    async fn take(State(backend): State<Self>, body: Bytes) -> (StatusCode, &'static str) {
+    async fn receive(State(backend): State<Self>, body: Bytes) -> (StatusCode, &'static str) {
         let poison = count(&body, "poison") > 0;
         if poison && !backend.lenient.load(Ordering::Relaxed) {
             *backend.refused.lock().unwrap() += 1;
@@ -84,7 +84,7 @@ impl Gateway {
     }
 
     async fn admin(&self, method: &str, path: &str) -> (u16, String) {
-        ask(&self.program.admin, method, path, &[], String::new()).await
+        send_request(&self.program.admin, method, path, &[], String::new()).await
     }
 
     async fn end(self) {
@@ -93,7 +93,7 @@ impl Gateway {
 }
 
 /// Sends a request and returns the response status and body.
-async fn ask(
+async fn send_request(
     address: &str,
     method: &str,
     path: &str,
@@ -131,7 +131,8 @@ async fn rejected_items_are_kept_listed_and_replayed() {
     let gateway = Gateway::start(folder.path(), &address).await;
     let json = [("content-type", "application/json")];
     let lines = ["good 1", "poison 1", "good 2", "poison 2", "good 3"];
-    let (status, answer) = ask(&gateway.http, "POST", "/v1/logs", &json, logs(&lines)).await;
+    let (status, answer) =
+        send_request(&gateway.http, "POST", "/v1/logs", &json, logs(&lines)).await;
     assert_eq!(status, 200, "{answer}");
     let labels = "component=\"otelcol.exporter.otlphttp.out\",signal=\"logs\",tenant=\"\"";
     let row = |outcome: &str, reason: &str, items: u32| {
@@ -159,7 +160,7 @@ async fn rejected_items_are_kept_listed_and_replayed() {
     let foreign = [("origin", "http://evil.example")];
     let path = "/api/v0/dead-letters/replay?all=true";
     let admin = &gateway.program.admin;
-    let answer = ask(admin, "POST", path, &foreign, String::new()).await;
+    let answer = send_request(admin, "POST", path, &foreign, String::new()).await;
     assert_eq!(answer.0, 403);
     assert_eq!(gateway.admin("GET", path).await.0, 405);
     assert_eq!(
@@ -217,7 +218,7 @@ async fn paused_destination_receives_nothing_until_resumed() {
     let gateway = Gateway::start(folder.path(), &address).await;
     let json = [("content-type", "application/json")];
     let send = async |gateway: &Gateway, line: &str| {
-        let answer = ask(&gateway.http, "POST", "/v1/logs", &json, logs(&[line])).await;
+        let answer = send_request(&gateway.http, "POST", "/v1/logs", &json, logs(&[line])).await;
         assert_eq!(answer.0, 200, "{}", answer.1);
     };
     let row = |name: &str, more: &str, value: u32| {
@@ -238,7 +239,7 @@ async fn paused_destination_receives_nothing_until_resumed() {
     // GET requests and cross-site requests cannot pause a destination.
     let path = format!("/api/v0/queues/pause?component={DESTINATION}");
     let foreign = [("origin", "http://evil.example")];
-    let answer = ask(
+    let answer = send_request(
         &gateway.program.admin,
         "POST",
         &path,

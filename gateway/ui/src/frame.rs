@@ -248,7 +248,7 @@ pub(crate) mod tests {
 
     #[test]
     fn try_a_change_page_does_not_refresh() {
-        let page = crate::Trial::default().render(&frame());
+        let page = crate::TrialPage::default().render(&frame());
         assert!(
             !page.contains("data-fresh") && !page.contains("http-equiv"),
             "{page}"

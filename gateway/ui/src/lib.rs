@@ -52,5 +52,5 @@ pub use pipeline::{PipelineNode, PipelinePage};
 pub use queues::{CompletedAction, DeadLetterRow, QueueRow, QueuesPage, RetryableFailure};
 pub use state::DisplayState;
 pub use traced::{TraceFinding, TraceReport};
-pub use trial::{BlockDiagnostic, Trial, TrialOutput};
+pub use trial::{BlockDiagnostic, TrialOutput, TrialPage};
 pub use value::{DisplayStatement, DisplayValue};

@@ -17,7 +17,7 @@ const WRITTEN: &str = "Enter one item per line: a log line, a sample, an OTLP re
 
 /// The data for the "Try a change" page.
 #[derive(Clone, Debug, Default)]
-pub struct Trial {
+pub struct TrialPage {
     /// The component's id.
     pub component: String,
     /// The enclosing module's ID, or empty at the top level.
@@ -58,7 +58,7 @@ pub struct TrialOutput {
     pub after: Result<Vec<String>, String>,
 }
 
-impl Trial {
+impl TrialPage {
     /// Renders the page.
     pub fn render(&self, frame: &PageContext) -> String {
         let rows = self.block.lines().count().clamp(8, 30);
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn differences_are_highlighted() {
         let items = |items: &[&str]| Ok(items.iter().map(|item| (*item).to_owned()).collect());
-        let trial = Trial {
+        let trial = TrialPage {
             component: "loki.process.a".into(),
             block: "</textarea><script>".into(),
             faults: vec![BlockDiagnostic {
@@ -194,7 +194,7 @@ mod tests {
                 before: items(&["a", "a", "b"]),
                 after: items(&["a", "<c>"]),
             }),
-            ..Trial::default()
+            ..TrialPage::default()
         };
         let page = trial.render(&frame());
         for expected in [

@@ -7,9 +7,9 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use protos::{Budget, Grain, Part, Signal, check, merge, split, split_bytes, split_items};
+use protos::{Budget, Grain, SplitPart, Signal, check, merge, split, split_bytes, split_items};
 
-fn verify(signal: Signal, items: u64, parts: &[Part]) {
+fn verify(signal: Signal, items: u64, parts: &[SplitPart]) {
     for part in parts {
         let counts = check(signal, &part.body, &Budget::UNLIMITED).expect("a part is valid");
         assert_eq!(counts.items, part.items);

@@ -13,7 +13,7 @@ use super::edit::labels_len;
 use super::exemplars::join_exemplars;
 use super::histogram::{check_histogram, write_bytes};
 use super::labels::{LabelSet, pair};
-use super::translate::show;
+use super::translate::render;
 use crate::accept::replace_invalid_utf8;
 use crate::check::check_message;
 use crate::field::{self, Fields, Value};
@@ -141,7 +141,7 @@ impl SeriesError {
             Self::EmptyLabelName => "a label has no name".to_owned(),
         };
         let labels = &series[..labels_len(series)];
-        let mut message = format!("{what}: {}", show(labels));
+        let mut message = format!("{what}: {}", render(labels));
         if message.len() > MESSAGE_BYTES {
             let end = message.floor_char_boundary(MESSAGE_BYTES);
             message.truncate(end);

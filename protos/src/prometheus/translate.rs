@@ -171,6 +171,6 @@ pub(super) fn family_name(name: &str, kind: MetricKind) -> &str {
 }
 
 /// Formats encoded labels for messages.
-pub(super) fn show(labels: &[u8]) -> String {
+pub(super) fn render(labels: &[u8]) -> String {
     Labels::new(labels).to_string()
 }

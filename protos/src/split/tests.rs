@@ -116,7 +116,7 @@ fn single_points(data: Option<Data>) -> Vec<Data> {
 }
 
 /// Concatenates the items of all parts.
-fn items<R: Flattener>(signal: Signal, parts: &[Part]) -> Result<Vec<R>, TestCaseError> {
+fn items<R: Flattener>(signal: Signal, parts: &[SplitPart]) -> Result<Vec<R>, TestCaseError> {
     let mut items = Vec::new();
     for part in parts {
         let counts = check(signal, &part.body, &Budget::UNLIMITED);
@@ -265,12 +265,12 @@ fn unknown_fields_are_copied_to_every_part() {
         Bytes::from([b"\x68\x09".to_vec(), wrap(1, &resource)].concat())
     };
     let expected = [
-        Part {
+        SplitPart {
             bucket: 1,
             items: 2,
             body: part([span(1), span(1)].concat()),
         },
-        Part {
+        SplitPart {
             bucket: 2,
             items: 1,
             body: part(span(2)),
@@ -285,7 +285,7 @@ fn single_part_is_not_copied() {
     let parts = split(Signal::Traces, &body, Grain::Entry, |_| 7);
     assert_eq!(
         parts,
-        [Part {
+        [SplitPart {
             bucket: 7,
             items: 3,
             body: body.clone()

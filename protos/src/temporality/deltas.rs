@@ -12,7 +12,7 @@ use crate::metric::{DataPoint, Metric};
 
 /// How to handle the first point of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum First {
+pub enum FirstPointPolicy {
     /// Keep it if the series started after this time, in Unix nanoseconds, so that it cannot have
     /// been counted before.
     Since(u64),
@@ -24,7 +24,7 @@ pub enum First {
 
 /// The cumulative value already sent for each series.
 #[derive(Debug, Default)]
-pub struct Deltas {
+pub struct DeltaState {
     series: HashMap<Identity, SentTotal>,
 }
 
@@ -47,7 +47,7 @@ struct SentDelta {
     times: (u64, u64),
 }
 
-impl ExpiringState for Deltas {
+impl ExpiringState for DeltaState {
     fn forget(&mut self, before: u64) {
         self.series.retain(|_, sent| sent.time >= before);
     }
@@ -57,7 +57,7 @@ impl ExpiringState for Deltas {
     }
 }
 
-impl UndoableState for Deltas {
+impl UndoableState for DeltaState {
     type Parts = SentDeltas;
 
     /// The deltas of a refused request are added to the next points.
@@ -78,13 +78,13 @@ impl UndoableState for Deltas {
     }
 }
 
-impl Deltas {
+impl DeltaState {
     /// Converts the `chosen` monotonic cumulative metrics. The body must have passed
     /// [`check`](crate::check()).
     pub fn convert(
         &mut self,
         body: &[u8],
-        first: First,
+        first: FirstPointPolicy,
         chosen: impl Fn(Metric<'_>) -> bool,
     ) -> (Converted, SentDeltas) {
         let mut parts = SentDeltas::default();
@@ -99,7 +99,7 @@ impl Deltas {
         &mut self,
         point: DataPoint<'_>,
         mut series: Vec<u8>,
-        first: First,
+        first: FirstPointPolicy,
         parts: &mut SentDeltas,
     ) -> PointOutcome {
         if point.flags() & NO_VALUE != 0 {
@@ -116,9 +116,9 @@ impl Deltas {
         let (before, amount) = match self.series.get(&series) {
             None => {
                 let counts = match first {
-                    First::Since(begin) => start >= begin && time != start,
-                    First::Kept => true,
-                    First::Dropped => false,
+                    FirstPointPolicy::Since(begin) => start >= begin && time != start,
+                    FirstPointPolicy::Kept => true,
+                    FirstPointPolicy::Dropped => false,
                 };
                 if !counts {
                     self.series.insert(series, SentTotal { time, total });

@@ -14,7 +14,7 @@ const BEFORE: u64 = 1_000_000;
 
 /// How to choose the start time of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Begin {
+pub enum StartTimePolicy {
     /// The time of its first point.
     AtFirst,
     /// The time of its first point, which is dropped and subtracted from later points.
@@ -25,7 +25,7 @@ pub enum Begin {
 
 /// The start time of each series.
 #[derive(Debug, Default)]
-pub struct Starts {
+pub struct StartTimes {
     series: HashMap<Identity, SeriesStart>,
 }
 
@@ -41,7 +41,7 @@ struct SeriesStart {
     seen: u64,
 }
 
-impl ExpiringState for Starts {
+impl ExpiringState for StartTimes {
     fn forget(&mut self, before: u64) {
         self.series.retain(|_, series| series.seen >= before);
     }
@@ -51,10 +51,10 @@ impl ExpiringState for Starts {
     }
 }
 
-impl Starts {
+impl StartTimes {
     /// Sets the start time of points that lack one. Times are in Unix nanoseconds. The body must
     /// have passed [`check`](crate::check()).
-    pub fn convert(&mut self, body: &[u8], begin: Begin, now: u64) -> Converted {
+    pub fn convert(&mut self, body: &[u8], begin: StartTimePolicy, now: u64) -> Converted {
         let counts =
             |metric: Metric<'_>| metric.kind() == Some(MetricKind::Summary) || is_total(metric);
         convert(body, None, counts, |point, series| {
@@ -66,7 +66,7 @@ impl Starts {
         &mut self,
         point: DataPoint<'_>,
         series: Vec<u8>,
-        begin: Begin,
+        begin: StartTimePolicy,
         now: u64,
     ) -> PointOutcome {
         let (start, time) = (point.start_time_unix_nano(), point.time_unix_nano());
@@ -86,17 +86,17 @@ impl Starts {
             Entry::Occupied(place) => {
                 let known = place.into_mut();
                 known.seen = now;
-                known.take(&total, time);
+                known.update(&total, time);
                 known.outcome(point, &total, time)
             }
             Entry::Vacant(place) => {
                 let start = match begin {
-                    Begin::At(start) => start.min(time),
-                    Begin::AtFirst | Begin::BehindFirst => time,
+                    StartTimePolicy::At(start) => start.min(time),
+                    StartTimePolicy::AtFirst | StartTimePolicy::BehindFirst => time,
                 };
                 let known = place.insert(SeriesStart {
                     start,
-                    first: (begin == Begin::BehindFirst).then(|| total.clone()),
+                    first: (begin == StartTimePolicy::BehindFirst).then(|| total.clone()),
                     last: total.clone(),
                     time,
                     seen: now,
@@ -109,7 +109,7 @@ impl Starts {
 
 impl SeriesStart {
     /// Records a newer point and detects resets.
-    fn take(&mut self, total: &PointValue, time: u64) {
+    fn update(&mut self, total: &PointValue, time: u64) {
         if time <= self.time {
             return;
         }

@@ -78,13 +78,13 @@ fn added(converted: &Converted) -> Result<(i64, u64), &'static str> {
 #[test]
 fn first_point_follows_configured_policy() {
     for (first, start, time, expected) in [
-        (First::Since(5), 5, 9, Ok((7, 5))),
-        (First::Since(5), 4, 9, Err("initial")),
-        (First::Since(5), 9, 9, Err("initial")),
-        (First::Kept, 4, 9, Ok((7, 4))),
-        (First::Dropped, 5, 9, Err("initial")),
+        (FirstPointPolicy::Since(5), 5, 9, Ok((7, 5))),
+        (FirstPointPolicy::Since(5), 4, 9, Err("initial")),
+        (FirstPointPolicy::Since(5), 9, 9, Err("initial")),
+        (FirstPointPolicy::Kept, 4, 9, Ok((7, 4))),
+        (FirstPointPolicy::Dropped, 5, 9, Err("initial")),
     ] {
-        let mut deltas = Deltas::default();
+        let mut deltas = DeltaState::default();
         let (converted, _) = deltas.convert(&sum(7, start, time), first, |_| true);
         assert_eq!(added(&converted), expected, "{first:?}");
         // The first point is always the baseline for the next.
@@ -95,7 +95,7 @@ fn first_point_follows_configured_policy() {
 
 #[test]
 fn cumulative_sums_become_deltas() {
-    let mut deltas = Deltas::default();
+    let mut deltas = DeltaState::default();
     for (value, time, expected) in [
         (5, 1, Err("initial")),
         (8, 2, Ok((3, 1))),
@@ -104,11 +104,12 @@ fn cumulative_sums_become_deltas() {
         (3, 4, Err("reset")),
         (10, 5, Ok((7, 4))),
     ] {
-        let (converted, _) = deltas.convert(&sum(value, 0, time), First::Dropped, |_| true);
+        let (converted, _) =
+            deltas.convert(&sum(value, 0, time), FirstPointPolicy::Dropped, |_| true);
         assert_eq!(added(&converted), expected, "{value}@{time}");
     }
     let body = sum(20, 0, 6);
-    let (converted, _) = deltas.convert(&body, First::Dropped, |_| false);
+    let (converted, _) = deltas.convert(&body, FirstPointPolicy::Dropped, |_| false);
     assert_eq!(converted.body, None, "the metric was not selected");
     deltas.forget(6);
     assert!(deltas.is_empty());
@@ -116,9 +117,10 @@ fn cumulative_sums_become_deltas() {
 
 #[test]
 fn refused_delta_is_added_to_next_point() {
-    let mut deltas = Deltas::default();
-    let convert = |deltas: &mut Deltas, value, time| {
-        let (converted, parts) = deltas.convert(&sum(value, 1, time), First::Kept, |_| true);
+    let mut deltas = DeltaState::default();
+    let convert = |deltas: &mut DeltaState, value, time| {
+        let (converted, parts) =
+            deltas.convert(&sum(value, 1, time), FirstPointPolicy::Kept, |_| true);
         (added(&converted), parts)
     };
     let (first, parts) = convert(&mut deltas, 10, 2);
@@ -151,7 +153,7 @@ fn histograms_are_subtracted_per_bucket() {
             aggregation_temporality: CUMULATIVE,
         }))
     };
-    let mut deltas = Deltas::default();
+    let mut deltas = DeltaState::default();
     for (body, expected) in [
         (histogram(&[1, 2], &[5.0], 9.0, 1), None),
         (
@@ -172,7 +174,7 @@ fn histograms_are_subtracted_per_bucket() {
             Some((vec![1, 0], 1, 1.0, 6)),
         ),
     ] {
-        let (converted, _) = deltas.convert(&body, First::Dropped, |_| true);
+        let (converted, _) = deltas.convert(&body, FirstPointPolicy::Dropped, |_| true);
         let found = left(&converted).map(|data| {
             let Data::Histogram(histogram) = data else {
                 panic!("{data:?}");
@@ -211,7 +213,7 @@ fn exponential_histograms_may_become_coarser() {
             aggregation_temporality: CUMULATIVE,
         }))
     };
-    let mut deltas = Deltas::default();
+    let mut deltas = DeltaState::default();
     for (body, expected) in [
         (histogram(1, 2, &[1, 2, 3], (0, 0.0), 1), None),
         // Buckets 2 and 3 are merged, and 4 is the first half of the next.
@@ -230,7 +232,7 @@ fn exponential_histograms_may_become_coarser() {
             Some((-3, vec![1], 0, 1)),
         ),
     ] {
-        let (converted, _) = deltas.convert(&body, First::Dropped, |_| true);
+        let (converted, _) = deltas.convert(&body, FirstPointPolicy::Dropped, |_| true);
         let found = left(&converted).map(|data| {
             let Data::ExponentialHistogram(histogram) = data else {
                 panic!("{data:?}");
@@ -250,7 +252,7 @@ fn exponential_histograms_may_become_coarser() {
 
 #[test]
 fn duplicate_deltas_are_counted_once() {
-    let mut totals = Totals::default();
+    let mut totals = RunningTotals::default();
     for (value, time, expected) in [
         (5, 10, Ok((5, 9))),
         (2, 20, Ok((7, 9))),
@@ -310,7 +312,7 @@ fn values(converted: &Converted) -> Vec<(i64, u64)> {
 #[test]
 fn identical_instant_points_are_all_counted() {
     const MS: u64 = 1_000_000;
-    let mut totals = Totals::default();
+    let mut totals = RunningTotals::default();
     let one = sum_of(DELTA, 1, 5 * MS, 5 * MS);
     for number in 0..3 {
         let (converted, _) = totals.convert(&one, 1, 9 * MS);
@@ -342,7 +344,7 @@ fn points_are_sorted_by_time() {
         aggregation_temporality: DELTA,
         is_monotonic: true,
     }));
-    let (converted, _) = Totals::default().convert(&body, 1, 100);
+    let (converted, _) = RunningTotals::default().convert(&body, 1, 100);
     assert_eq!(values(&converted), [(1, 1), (2, 2), (3, 3)]);
 }
 
@@ -360,7 +362,7 @@ fn refused_histogram_is_counted_once_on_retry() {
             aggregation_temporality: DELTA,
         }))
     };
-    let mut totals = Totals::default();
+    let mut totals = RunningTotals::default();
     let (_, applied) = totals.convert(&histogram(&[3, 1], 1), 1, 0);
     totals.take_back(applied);
     for (counts, time, expected) in [
@@ -379,7 +381,7 @@ fn refused_histogram_is_counted_once_on_retry() {
 
 #[test]
 fn histograms_are_added_per_bucket() {
-    let mut totals = Totals::default();
+    let mut totals = RunningTotals::default();
     for (bounds, counts, time, expected) in [
         (&[5.0], [1, 2], 1, (vec![1, 2], 3, 0)),
         (&[5.0], [0, 4], 2, (vec![1, 6], 7, 0)),
@@ -418,7 +420,7 @@ fn histograms_are_added_per_bucket() {
 
 #[test]
 fn exponential_histograms_are_added_at_lowest_scale() {
-    let mut totals = Totals::default();
+    let mut totals = RunningTotals::default();
     for (time, (scale, offset, counts, zero_threshold, expected)) in (1..).zip([
         (
             1,
@@ -492,10 +494,10 @@ fn whole(converted: Converted, before: &[u8]) -> Vec<u8> {
 proptest! {
     #[test]
     fn every_point_is_kept_or_counted(requests in prop::collection::vec(arbitrary::metrics(), 1..6)) {
-        let (mut deltas, mut totals) = (Deltas::default(), Totals::default());
+        let (mut deltas, mut totals) = (DeltaState::default(), RunningTotals::default());
         for (number, request) in requests.iter().enumerate() {
             let body = request.encode_to_vec();
-            let (converted, parts) = deltas.convert(&body, First::Kept, |_| true);
+            let (converted, parts) = deltas.convert(&body, FirstPointPolicy::Kept, |_| true);
             let increments = whole(converted, &body);
             if number % 2 == 1 {
                 deltas.take_back(parts);
@@ -514,9 +516,9 @@ proptest! {
     fn totals_match_accepted_deltas(
         steps in prop::collection::vec((1_i64..5, 0_u64..4, any::<bool>()), 1..40),
     ) {
-        let mut totals = Totals::default();
+        let mut totals = RunningTotals::default();
         let (mut taken, mut open, mut last) = (0, Vec::new(), (0, 0));
-        let mut send = |totals: &mut Totals, (value, time): (i64, u64), is_refused: bool| {
+        let mut send = |totals: &mut RunningTotals, (value, time): (i64, u64), is_refused: bool| {
             let (converted, applied) = totals.convert(&sum_of(DELTA, value, time, time), 1, 0);
             if is_refused {
                 totals.take_back(applied);
@@ -544,8 +546,11 @@ proptest! {
 }
 
 /// Returns the resulting value and start time of each point, or why it was dropped.
-fn begun(begin: Begin, points: &[(i64, u64, u64)]) -> Vec<Result<(i64, u64), &'static str>> {
-    let mut starts = Starts::default();
+fn begun(
+    begin: StartTimePolicy,
+    points: &[(i64, u64, u64)],
+) -> Vec<Result<(i64, u64), &'static str>> {
+    let mut starts = StartTimes::default();
     let points = points.iter().map(|(value, start, time)| {
         let body = sum(*value, *start, *time);
         let converted = starts.convert(&body, begin, *time);
@@ -569,7 +574,7 @@ fn missing_start_time_is_inferred() {
     ];
     let reset = 39 * MS;
     assert_eq!(
-        begun(Begin::AtFirst, &points),
+        begun(StartTimePolicy::AtFirst, &points),
         [
             Ok((10, 10 * MS)),
             Ok((15, 10 * MS)),
@@ -579,7 +584,7 @@ fn missing_start_time_is_inferred() {
         ]
     );
     assert_eq!(
-        begun(Begin::BehindFirst, &points),
+        begun(StartTimePolicy::BehindFirst, &points),
         [
             Err("initial"),
             Ok((5, 10 * MS)),
@@ -589,7 +594,7 @@ fn missing_start_time_is_inferred() {
         ]
     );
     assert_eq!(
-        begun(Begin::At(7), &points),
+        begun(StartTimePolicy::At(7), &points),
         [
             Ok((10, 7)),
             Ok((15, 7)),
@@ -605,24 +610,24 @@ fn existing_start_time_is_kept() {
     // The second point's start time equals its timestamp.
     let points = [(10, 3, 10), (15, 20, 20), (16, 0, 30)];
     assert_eq!(
-        begun(Begin::AtFirst, &points),
+        begun(StartTimePolicy::AtFirst, &points),
         [Ok((10, 3)), Ok((15, 20)), Ok((16, 20))]
     );
     // A retry of the first point, then a late point.
     let points = [(10, 0, 10), (10, 0, 10), (12, 0, 12), (11, 0, 11)];
     assert_eq!(
-        begun(Begin::BehindFirst, &points),
+        begun(StartTimePolicy::BehindFirst, &points),
         [Err("initial"), Err("initial"), Ok((2, 10)), Ok((1, 10))]
     );
-    let mut starts = Starts::default();
-    starts.convert(&sum(1, 0, 5), Begin::AtFirst, 5);
+    let mut starts = StartTimes::default();
+    starts.convert(&sum(1, 0, 5), StartTimePolicy::AtFirst, 5);
     let level = request(Data::Sum(Sum {
         aggregation_temporality: CUMULATIVE,
         data_points: vec![NumberDataPoint::default()],
         ..Sum::default()
     }));
     assert_eq!(
-        starts.convert(&level, Begin::AtFirst, 6).body,
+        starts.convert(&level, StartTimePolicy::AtFirst, 6).body,
         None,
         "non-monotonic sums are not adjusted"
     );
@@ -643,10 +648,10 @@ fn summaries_get_start_times() {
             data_points: vec![point],
         }))
     };
-    let mut starts = Starts::default();
-    let first = starts.convert(&summary(2, 3.0, 5), Begin::BehindFirst, 5);
+    let mut starts = StartTimes::default();
+    let first = starts.convert(&summary(2, 3.0, 5), StartTimePolicy::BehindFirst, 5);
     assert_eq!(left(&first), None);
-    let next = starts.convert(&summary(5, 7.5, 6), Begin::BehindFirst, 6);
+    let next = starts.convert(&summary(5, 7.5, 6), StartTimePolicy::BehindFirst, 6);
     let Some(Data::Summary(found)) = left(&next) else {
         panic!("{next:?}");
     };

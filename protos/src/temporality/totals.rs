@@ -21,7 +21,7 @@ const STEP: u64 = 1_000_000;
 
 /// The running total of each series.
 #[derive(Debug, Default)]
-pub struct Totals {
+pub struct RunningTotals {
     series: HashMap<Identity, SeriesTotal>,
 }
 
@@ -55,7 +55,7 @@ struct AppliedDelta {
     sent: (u64, u64),
 }
 
-impl ExpiringState for Totals {
+impl ExpiringState for RunningTotals {
     fn forget(&mut self, before: u64) {
         self.series.retain(|_, series| series.seen >= before);
     }
@@ -65,7 +65,7 @@ impl ExpiringState for Totals {
     }
 }
 
-impl UndoableState for Totals {
+impl UndoableState for RunningTotals {
     type Parts = AppliedDeltas;
 
     /// Totals must not decrease, so refused deltas stay in them and are skipped on retry.
@@ -78,7 +78,7 @@ impl UndoableState for Totals {
     }
 }
 
-impl Totals {
+impl RunningTotals {
     /// Replaces each delta with the running total. At most `series_max` series are tracked. Times
     /// are in Unix nanoseconds. The body must have passed [`check`](crate::check()).
     pub fn convert(

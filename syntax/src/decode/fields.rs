@@ -13,7 +13,7 @@ use crate::schema::{Field, FieldKind, Schema};
 use crate::source::Span;
 use crate::suggest;
 use crate::token::TokenKind;
-use crate::value::{FromValue, Step, Value, ValueError};
+use crate::value::{FromValue, PathSegment, Value, ValueError};
 
 /// The statements of a block, indexed by name.
 pub struct Fields<'f, 'a> {
@@ -454,8 +454,8 @@ fn locate(expr: &Expr, error: &ValueError) -> Span {
             at = &paren.inner;
         }
         let inner = match (step, at) {
-            (Step::Element(index), Expr::Array(array)) => array.elements.get(*index),
-            (Step::Field(name), Expr::Object(object)) => {
+            (PathSegment::Element(index), Expr::Array(array)) => array.elements.get(*index),
+            (PathSegment::Field(name), Expr::Object(object)) => {
                 let field = object
                     .fields
                     .iter()

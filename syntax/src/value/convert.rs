@@ -40,19 +40,19 @@ pub trait ToValue {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ValueError {
     /// The path to the invalid part of the value, such as `[0].name`.
-    path: Vec<Step>,
-    reason: Reason,
+    path: Vec<PathSegment>,
+    reason: ValueErrorKind,
 }
 
 /// One segment of a path into a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum PathSegment {
     Element(usize),
     Field(String),
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Reason {
+enum ValueErrorKind {
     Unknown,
     Message(String),
 }
@@ -65,7 +65,7 @@ impl ValueError {
     pub fn new(message: impl Into<String>) -> Self {
         Self {
             path: Vec::new(),
-            reason: Reason::Message(message.into()),
+            reason: ValueErrorKind::Message(message.into()),
         }
     }
 
@@ -81,7 +81,7 @@ impl ValueError {
     pub(crate) fn unknown() -> Self {
         Self {
             path: Vec::new(),
-            reason: Reason::Unknown,
+            reason: ValueErrorKind::Unknown,
         }
     }
 
@@ -100,7 +100,7 @@ impl ValueError {
 
     /// Whether the value is merely unknown rather than invalid.
     pub fn is_unknown(&self) -> bool {
-        self.reason == Reason::Unknown
+        self.reason == ValueErrorKind::Unknown
     }
 
     /// Whether the error concerns a nested part of the value, whose path starts the message.
@@ -111,26 +111,26 @@ impl ValueError {
     /// Returns the message without the path.
     pub fn message(&self) -> &str {
         match &self.reason {
-            Reason::Unknown => "is not known",
-            Reason::Message(message) => message,
+            ValueErrorKind::Unknown => "is not known",
+            ValueErrorKind::Message(message) => message,
         }
     }
 
     /// Prepends a list index to the error's path.
     #[must_use]
     pub fn in_element(mut self, index: usize) -> Self {
-        self.path.insert(0, Step::Element(index));
+        self.path.insert(0, PathSegment::Element(index));
         self
     }
 
     /// Prepends a field name to the error's path.
     #[must_use]
     pub fn in_field(mut self, name: &str) -> Self {
-        self.path.insert(0, Step::Field(name.to_owned()));
+        self.path.insert(0, PathSegment::Field(name.to_owned()));
         self
     }
 
-    pub(crate) fn path(&self) -> &[Step] {
+    pub(crate) fn path(&self) -> &[PathSegment] {
         &self.path
     }
 }
@@ -139,8 +139,8 @@ impl fmt::Display for ValueError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for step in &self.path {
             match step {
-                Step::Element(index) => write!(f, "[{index}]")?,
-                Step::Field(name) => write!(f, ".{name}")?,
+                PathSegment::Element(index) => write!(f, "[{index}]")?,
+                PathSegment::Field(name) => write!(f, ".{name}")?,
             }
         }
         if !self.path.is_empty() {

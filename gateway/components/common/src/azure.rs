@@ -6,11 +6,11 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use ::kafka::sasl::Tokens;
+use ::kafka::sasl::TokenProvider;
 use bytes::Bytes;
 use engine::{
     boxed,
-    net::client::{Answer, Client, NoResponseError},
+    net::client::{BackendResponse, Client, NoResponseError},
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header::CONTENT_TYPE,
@@ -40,7 +40,7 @@ type Variable = dyn Fn(&str) -> Option<String> + Send + Sync;
 
 /// The identity to request tokens for.
 #[derive(Clone, Debug)]
-pub enum Identity {
+pub enum AzureIdentity {
     /// A client secret or workload identity from the environment, or else the managed identity.
     Environment {
         /// The tenant to use if the environment has none.
@@ -65,14 +65,14 @@ pub enum Identity {
 
 /// An access token and its expiry time.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Token {
+pub struct AzureToken {
     pub text: String,
     pub until: SystemTime,
 }
 
 /// Fetches tokens for one identity.
-pub struct TokenSource {
-    identity: Identity,
+pub struct AzureTokenSource {
+    identity: AzureIdentity,
     authority: &'static str,
     scopes: Vec<String>,
     variable: Box<Variable>,
@@ -117,13 +117,13 @@ pub enum AzureError {
     },
 }
 
-impl TokenSource {
+impl AzureTokenSource {
     /// Creates a token source for `scopes`.
     ///
     /// # Errors
     /// Fails if the HTTP client cannot be created.
     pub fn new(
-        identity: Identity,
+        identity: AzureIdentity,
         authority: &'static str,
         scopes: &[String],
     ) -> Result<Self, HttpClientError> {
@@ -149,7 +149,7 @@ impl TokenSource {
     /// # Errors
     /// Fails if the credentials are unavailable or the request fails.
     #[boxed]
-    pub async fn token(&self) -> Result<Token, AzureError> {
+    pub async fn token(&self) -> Result<AzureToken, AzureError> {
         let token_request = self.token_request()?;
         let client = match token_request.form {
             Some(_) => &self.client,
@@ -162,14 +162,14 @@ impl TokenSource {
     /// Builds the token request for the identity.
     fn token_request(&self) -> Result<TokenRequest, AzureError> {
         match &self.identity {
-            Identity::Environment { tenant } => self.of_environment(tenant),
-            Identity::Machine { client } => Ok(self.of_machine(client)),
-            Identity::Application {
+            AzureIdentity::Environment { tenant } => self.of_environment(tenant),
+            AzureIdentity::Machine { client } => Ok(self.of_machine(client)),
+            AzureIdentity::Application {
                 tenant,
                 client,
                 secret,
             } => Ok(self.of_client(tenant, client, &of_secret(secret.expose()))),
-            Identity::Pod {
+            AzureIdentity::Pod {
                 tenant,
                 client,
                 file,
@@ -246,11 +246,11 @@ impl TokenSource {
 ///
 /// # Errors
 /// Fails if the HTTP client cannot be created.
-pub fn tokens(scopes: &[String]) -> Result<Tokens, HttpClientError> {
+pub fn tokens(scopes: &[String]) -> Result<TokenProvider, HttpClientError> {
     let tenant = String::new();
-    let bank = TokenSource::new(Identity::Environment { tenant }, AUTHORITY, scopes)?;
+    let bank = AzureTokenSource::new(AzureIdentity::Environment { tenant }, AUTHORITY, scopes)?;
     let bank = Arc::new(bank);
-    Ok(Tokens::new(move |_| {
+    Ok(TokenProvider::new(move |_| {
         let bank = bank.clone();
         Box::pin(async move { Ok(bank.token().await?.text) })
     }))
@@ -279,7 +279,7 @@ fn of_file(file: &str) -> Result<String, AzureError> {
     ))
 }
 
-async fn fetch(client: &Client, token_request: TokenRequest) -> Result<Token, AzureError> {
+async fn fetch(client: &Client, token_request: TokenRequest) -> Result<AzureToken, AzureError> {
     let url: Uri = token_request
         .url
         .parse()
@@ -305,10 +305,10 @@ async fn fetch(client: &Client, token_request: TokenRequest) -> Result<Token, Az
     token(&place, &client.send(request, TIMEOUT).await?)
 }
 
-fn token(place: &str, answer: &Answer) -> Result<Token, AzureError> {
+fn token(place: &str, answer: &BackendResponse) -> Result<AzureToken, AzureError> {
     let said: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     match said["access_token"].as_str() {
-        Some(token) if answer.status.is_success() => Ok(Token {
+        Some(token) if answer.status.is_success() => Ok(AzureToken {
             text: token.to_owned(),
             until: until(&said),
         }),
@@ -344,12 +344,12 @@ mod tests {
     use super::*;
 
     fn asked_as(
-        identity: Identity,
+        identity: AzureIdentity,
         variables: &'static [(&str, &str)],
     ) -> Result<TokenRequest, String> {
         let scopes = ["https://hub.example/.default".to_owned()];
-        let mut bank =
-            TokenSource::new(identity, AUTHORITY, &scopes).map_err(|error| error.to_string())?;
+        let mut bank = AzureTokenSource::new(identity, AUTHORITY, &scopes)
+            .map_err(|error| error.to_string())?;
         bank.variable = Box::new(move |name| {
             let found = variables.iter().find(|(known, _)| *known == name);
             found.map(|(_, value)| (*value).to_owned())
@@ -359,13 +359,13 @@ mod tests {
 
     fn asked(variables: &'static [(&str, &str)]) -> Result<TokenRequest, String> {
         let tenant = String::new();
-        asked_as(Identity::Environment { tenant }, variables)
+        asked_as(AzureIdentity::Environment { tenant }, variables)
     }
 
     #[test]
     fn request_uses_configured_identity() {
         let (tenant, client) = ("us".to_owned(), "me".to_owned());
-        let application = Identity::Application {
+        let application = AzureIdentity::Application {
             tenant: tenant.clone(),
             client: client.clone(),
             secret: "s3cret".into(),
@@ -381,7 +381,7 @@ mod tests {
                 .unwrap()
                 .ends_with("&client_secret=s3cret")
         );
-        let machine = Identity::Machine {
+        let machine = AzureIdentity::Machine {
             client: client.clone(),
         };
         let variables = &[
@@ -399,7 +399,7 @@ mod tests {
         );
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "t0ken\n").unwrap();
-        let pod = Identity::Pod {
+        let pod = AzureIdentity::Pod {
             tenant,
             client,
             file: file.path().to_string_lossy().into_owned(),
@@ -445,13 +445,13 @@ mod tests {
 
     #[test]
     fn parses_token_and_error_responses() {
-        let answer = |status: u16, body: &'static str| Answer {
+        let answer = |status: u16, body: &'static str| BackendResponse {
             status: status.try_into().unwrap(),
             headers: HeaderMap::new(),
             body: Bytes::from_static(body.as_bytes()),
         };
         let good = answer(200, r#"{"access_token": "t", "expires_on": "60"}"#);
-        let expected = Token {
+        let expected = AzureToken {
             text: "t".to_owned(),
             until: SystemTime::UNIX_EPOCH + Duration::from_secs(60),
         };

@@ -6,14 +6,14 @@ use tokio::time::Instant;
 
 /// A token bucket.
 #[derive(Debug)]
-pub struct Bucket {
+pub struct TokenBucket {
     per_second: f64,
     capacity: f64,
     /// The token count and the time of its last update.
     state: Mutex<(f64, Instant)>,
 }
 
-impl Bucket {
+impl TokenBucket {
     /// Creates a full bucket.
     pub fn new(per_second: f64, capacity: f64) -> Self {
         Self {
@@ -50,7 +50,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn allows_a_burst_and_then_the_rate() {
-        let bucket = Bucket::new(2.0, 3.0);
+        let bucket = TokenBucket::new(2.0, 3.0);
         let taken = || (0..10).filter(|_| bucket.take()).count();
         assert_eq!(taken(), 3);
         tokio::time::advance(Duration::from_secs(1)).await;

@@ -4,7 +4,7 @@ use std::{io, path::Path, time::Duration};
 
 use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker, errors::Error};
 use bytes::Bytes;
-use engine::{boxed, net::client::Body};
+use engine::{boxed, net::client::PooledBody};
 use http::{HeaderMap, Request, Response, Uri, header::HOST};
 use http_body_util::Empty;
 use hyper::client::conn::http1;
@@ -22,7 +22,7 @@ pub fn unused(
     host: &str,
     given: impl IntoIterator<Item = &'static str>,
 ) -> Vec<(&'static str, &'static str)> {
-    if let Ok(Host::Http(_)) = Host::parse(host) {
+    if let Ok(DockerHost::Http(_)) = DockerHost::parse(host) {
         return Vec::new();
     }
     let why = "has no effect unless host starts with http:// or https://";
@@ -31,7 +31,7 @@ pub fn unused(
 
 /// The address of a Docker daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Host {
+pub enum DockerHost {
     /// The path of a Unix socket.
     Unix(String),
     /// A `host:port` reached without credentials.
@@ -89,7 +89,7 @@ pub enum DockerError {
     Timeout(Duration),
 }
 
-impl Host {
+impl DockerHost {
     /// Parses an address with a scheme.
     pub fn parse(text: &str) -> Result<Self, HostError> {
         let Some((protocol, rest)) = text.split_once("://") else {
@@ -134,7 +134,7 @@ impl Host {
                     async move {
                         let (head, _) = request.into_parts();
                         let answer = client.get(&head.uri, &head.headers).await;
-                        let answer = answer.map(|answer| answer.map(Body::into_incoming));
+                        let answer = answer.map(|answer| answer.map(PooledBody::into_incoming));
                         answer.map_err(|error| Error::from(io::Error::other(error.to_string())))
                     }
                 };
@@ -158,11 +158,11 @@ impl Host {
         client: &HttpClient,
         path: &str,
         limit: Duration,
-    ) -> Result<Response<Body>, DockerError> {
+    ) -> Result<Response<PooledBody>, DockerError> {
         let asked = async {
             match self {
                 Self::Unix(socket) => {
-                    ask(
+                    send_request(
                         UnixStream::connect(socket)
                             .await
                             .map_err(DockerError::Connect)?,
@@ -172,7 +172,7 @@ impl Host {
                     .await
                 }
                 Self::Tcp(place) => {
-                    ask(
+                    send_request(
                         TcpStream::connect(place)
                             .await
                             .map_err(DockerError::Connect)?,
@@ -193,11 +193,11 @@ impl Host {
 }
 
 /// Sends a GET request over a single-use connection.
-async fn ask(
+async fn send_request(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     host: &str,
     path: &str,
-) -> Result<Response<Body>, DockerError> {
+) -> Result<Response<PooledBody>, DockerError> {
     let request = Request::get(path)
         .header(HOST, host)
         .body(Empty::<Bytes>::new())?;
@@ -205,5 +205,5 @@ async fn ask(
     // The task ends when the response is complete or dropped.
     tokio::spawn(connection);
     let answer = sender.send_request(request).await?;
-    Ok(answer.map(Body::from))
+    Ok(answer.map(PooledBody::from))
 }

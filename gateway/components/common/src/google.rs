@@ -53,20 +53,20 @@ pub enum TokenKind {
 }
 
 /// A token and its expiry time.
-pub struct Token {
+pub struct GoogleToken {
     pub text: Secret,
     pub until: SystemTime,
 }
 
 /// Application Default Credentials.
-pub enum Credentials {
+pub enum DefaultCredentials {
     /// The contents of a credentials file.
     File(Json),
     /// The service account attached to the instance.
     Machine,
 }
 
-impl Credentials {
+impl DefaultCredentials {
     /// The project to bill for quota, if the credentials specify one.
     pub fn quota_project(&self) -> Option<String> {
         match self {
@@ -128,10 +128,10 @@ impl TokenSource {
     /// # Errors
     /// Fails if the credentials file is unreadable or invalid.
     #[boxed]
-    pub async fn find(&self) -> Result<Credentials, GoogleError> {
+    pub async fn find(&self) -> Result<DefaultCredentials, GoogleError> {
         let usual = self.usual_file.as_ref().filter(|path| path.exists());
         let Some(path) = self.file.as_ref().or(usual) else {
-            return Ok(Credentials::Machine);
+            return Ok(DefaultCredentials::Machine);
         };
         let content = read(path).await?;
         let file = serde_json::from_str(&content);
@@ -139,7 +139,7 @@ impl TokenSource {
             path: path.clone(),
             source,
         })?;
-        Ok(Credentials::File(file))
+        Ok(DefaultCredentials::File(file))
     }
 
     /// Returns the project that the credentials belong to.
@@ -147,12 +147,15 @@ impl TokenSource {
     /// # Errors
     /// Fails if they specify none.
     #[boxed]
-    pub async fn project_of(&self, credentials: &Credentials) -> Result<String, GoogleError> {
+    pub async fn project_of(
+        &self,
+        credentials: &DefaultCredentials,
+    ) -> Result<String, GoogleError> {
         match credentials {
-            Credentials::File(file) => text(file, "project_id")
+            DefaultCredentials::File(file) => text(file, "project_id")
                 .map(str::to_owned)
                 .map_err(|_| GoogleError::NoProject),
-            Credentials::Machine => self.metadata("project/project-id").await,
+            DefaultCredentials::Machine => self.metadata("project/project-id").await,
         }
     }
 
@@ -163,12 +166,12 @@ impl TokenSource {
     #[boxed]
     pub async fn token(
         &self,
-        credentials: &Credentials,
+        credentials: &DefaultCredentials,
         wanted: &TokenKind,
-    ) -> Result<Token, GoogleError> {
+    ) -> Result<GoogleToken, GoogleError> {
         let file = match credentials {
-            Credentials::Machine => return self.of_machine(wanted).await,
-            Credentials::File(file) => file,
+            DefaultCredentials::Machine => return self.of_machine(wanted).await,
+            DefaultCredentials::File(file) => file,
         };
         match (text(file, "type")?, wanted) {
             ("service_account", _) => self.of_account(file, wanted).await,
@@ -179,7 +182,7 @@ impl TokenSource {
                     ("client_secret", text(file, "client_secret")?),
                     ("refresh_token", text(file, "refresh_token")?),
                 ];
-                Token::access(&self.exchange(file, "token_uri", &form).await?)
+                GoogleToken::access(&self.exchange(file, "token_uri", &form).await?)
             }
             ("external_account", TokenKind::Access(scopes)) => self.of_others(file, scopes).await,
             (kind, TokenKind::Access(_)) => Err(GoogleError::UnsupportedType(kind.to_owned())),
@@ -188,7 +191,11 @@ impl TokenSource {
     }
 
     /// Fetches a token with a service account key.
-    async fn of_account(&self, file: &Json, wanted: &TokenKind) -> Result<Token, GoogleError> {
+    async fn of_account(
+        &self,
+        file: &Json,
+        wanted: &TokenKind,
+    ) -> Result<GoogleToken, GoogleError> {
         let audience = text(file, "token_uri").unwrap_or(TOKENS);
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs();
@@ -209,13 +216,13 @@ impl TokenSource {
         ];
         let response = self.exchange(file, "token_uri", &form).await?;
         match wanted {
-            TokenKind::Access(_) => Token::access(&response),
-            TokenKind::Id(_) => Token::of_id(text(&response, "id_token")?),
+            TokenKind::Access(_) => GoogleToken::access(&response),
+            TokenKind::Id(_) => GoogleToken::of_id(text(&response, "id_token")?),
         }
     }
 
     /// Fetches a token through Workload Identity Federation.
-    async fn of_others(&self, file: &Json, scopes: &[String]) -> Result<Token, GoogleError> {
+    async fn of_others(&self, file: &Json, scopes: &[String]) -> Result<GoogleToken, GoogleError> {
         let subject = self.subject(&file["credential_source"]).await?;
         let scopes_text = scopes.join(" ");
         let account = text(file, "service_account_impersonation_url").ok();
@@ -239,7 +246,7 @@ impl TokenSource {
             ("subject_token_type", text(file, "subject_token_type")?),
             ("subject_token", subject.expose()),
         ];
-        let token = Token::access(&self.exchange(file, "token_url", &form).await?)?;
+        let token = GoogleToken::access(&self.exchange(file, "token_url", &form).await?)?;
         let Some(account) = account else {
             return Ok(token);
         };
@@ -250,10 +257,10 @@ impl TokenSource {
         );
         let lifetime = format!("{}s", LIFETIME.as_secs());
         let body = json!({"scope": scopes, "lifetime": lifetime}).to_string();
-        let answer = ask(&self.client, Method::POST, account, headers, body).await?;
+        let answer = send_request(&self.client, Method::POST, account, headers, body).await?;
         let answer = parse(account, &answer)?;
         let until = text(&answer, "expireTime")?.parse::<jiff::Timestamp>();
-        Ok(Token {
+        Ok(GoogleToken {
             text: Secret::new(text(&answer, "accessToken")?),
             until: until.map_err(GoogleError::InvalidExpiry)?.into(),
         })
@@ -272,7 +279,7 @@ impl TokenSource {
                         headers.insert(name, value);
                     }
                 }
-                ask(&self.near, Method::GET, url, headers, String::new()).await?
+                send_request(&self.near, Method::GET, url, headers, String::new()).await?
             }
             _ => return Err(GoogleError::NoCredentialSource),
         };
@@ -285,21 +292,21 @@ impl TokenSource {
         }
     }
 
-    async fn of_machine(&self, wanted: &TokenKind) -> Result<Token, GoogleError> {
+    async fn of_machine(&self, wanted: &TokenKind) -> Result<GoogleToken, GoogleError> {
         let account = "instance/service-accounts/default";
         let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
         match wanted {
             TokenKind::Access(scopes) => {
                 let path = format!("{account}/token?scopes={}", encode(&scopes.join(",")));
                 let answer = self.metadata(&path).await?;
-                Token::access(&parse("the metadata server", &answer)?)
+                GoogleToken::access(&parse("the metadata server", &answer)?)
             }
             TokenKind::Id(audience) => {
                 let path = format!(
                     "{account}/identity?audience={}&format=full",
                     encode(audience)
                 );
-                Token::of_id(&self.metadata(&path).await?)
+                GoogleToken::of_id(&self.metadata(&path).await?)
             }
         }
     }
@@ -308,7 +315,7 @@ impl TokenSource {
         let url = format!("http://{}/computeMetadata/v1/{path}", self.metadata);
         let flavor = HeaderName::from_static("metadata-flavor");
         let headers = HeaderMap::from_iter([(flavor, HeaderValue::from_static("Google"))]);
-        let answer = ask(&self.near, Method::GET, &url, headers, String::new()).await;
+        let answer = send_request(&self.near, Method::GET, &url, headers, String::new()).await;
         let answer = answer.map_err(|error| GoogleError::Metadata(Box::new(error)))?;
         Ok(answer.trim().to_owned())
     }
@@ -328,7 +335,7 @@ impl TokenSource {
         let body = fields.collect::<Vec<_>>().join("&");
         let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
         let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, kind)]);
-        let answer = ask(&self.client, Method::POST, url, headers, body).await?;
+        let answer = send_request(&self.client, Method::POST, url, headers, body).await?;
         parse(url, &answer)
     }
 }
@@ -379,7 +386,7 @@ impl AccessTokens {
     }
 }
 
-impl Token {
+impl GoogleToken {
     /// Reads the access token from a response. Credentials with the `openid` scope also get an ID
     /// token, which Google's APIs reject.
     fn access(answer: &Json) -> Result<Self, GoogleError> {
@@ -449,7 +456,7 @@ async fn read(path: &Path) -> Result<String, GoogleError> {
 }
 
 /// Sends a request and returns the body of a successful response.
-async fn ask(
+async fn send_request(
     client: &Client,
     method: Method,
     url: &str,
@@ -490,7 +497,10 @@ mod tests {
     #[test]
     fn access_token_is_used_even_if_the_response_has_an_id_token() {
         let response = json!({"access_token": "access", "id_token": "a.b.c", "expires_in": 3599});
-        assert_eq!(Token::access(&response).unwrap().text.expose(), "access");
+        assert_eq!(
+            GoogleToken::access(&response).unwrap().text.expose(),
+            "access"
+        );
     }
 
     #[tokio::test]

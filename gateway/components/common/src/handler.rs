@@ -79,7 +79,7 @@ pub fn attribute_key(attribute: &str) -> String {
 
 /// A handler, as a value in the configuration language.
 #[derive(Clone)]
-pub struct Handler(Arc<Capabilities>);
+pub struct AuthHandler(Arc<Capabilities>);
 
 struct Capabilities {
     component: Arc<str>,
@@ -90,7 +90,7 @@ struct Capabilities {
     storage: Option<Option<PathBuf>>,
 }
 
-impl Handler {
+impl AuthHandler {
     /// Creates the handler of an authentication component, which supports exporters, receivers or
     /// both.
     pub fn auth(
@@ -165,19 +165,19 @@ pub struct HandlerError {
     capability: &'static str,
 }
 
-impl fmt::Debug for Handler {
+impl fmt::Debug for AuthHandler {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Handler({})", self.0.component)
+        write!(formatter, "AuthHandler({})", self.0.component)
     }
 }
 
-impl PartialEq for Handler {
+impl PartialEq for AuthHandler {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
-impl CapsuleValue for Handler {
+impl CapsuleValue for AuthHandler {
     fn type_name(&self) -> &'static str {
         "otelcol.Handler"
     }
@@ -191,13 +191,13 @@ impl CapsuleValue for Handler {
     }
 }
 
-impl ToValue for Handler {
+impl ToValue for AuthHandler {
     fn to_value(&self) -> Value {
         Value::Capsule(Capsule::new(Arc::new(self.clone())))
     }
 }
 
-impl FromValue for Handler {
+impl FromValue for AuthHandler {
     fn from_value(value: &Value) -> Result<Self, ValueError> {
         syntax::value::from_capsule::<Self>(value, "otelcol.Handler").cloned()
     }
@@ -212,5 +212,5 @@ impl FromValue for Handler {
 pub struct HandlerExports {
     /// The handler to pass to other components.
     #[attr]
-    pub handler: Handler,
+    pub handler: AuthHandler,
 }

@@ -21,13 +21,13 @@ use http::{
     request::Parts,
 };
 
-use crate::handler::{Handler, HandlerError, Identity, ServerAuth};
+use crate::handler::{AuthHandler, HandlerError, Identity, ServerAuth};
 
 /// The key under which an [`Identity`] has the user name.
 const USERNAME: &str = ":auth.username";
 
 /// How one server identifies its clients.
-pub struct Identification {
+pub struct ClientIdentifier {
     auth: Option<Arc<dyn ServerAuth>>,
     include_metadata: bool,
     /// The header in which clients may name a tenant.
@@ -36,7 +36,7 @@ pub struct Identification {
 
 /// The client that sent a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sender {
+pub struct ClientIdentity {
     /// The tenant of the data.
     pub tenant: Tenant,
     /// The attributes of the login, and the request headers that stay with the data.
@@ -45,20 +45,20 @@ pub struct Sender {
     pub client: Option<IpAddr>,
 }
 
-impl Identification {
+impl ClientIdentifier {
     /// Clients may name a tenant in `tenant_header`. If that is `None` and `include_metadata` is
     /// set, they may name it in `X-Scope-OrgID`.
     ///
     /// # Errors
     /// If `auth` does not support server authentication.
     pub fn new(
-        auth: Option<&Handler>,
+        auth: Option<&AuthHandler>,
         include_metadata: bool,
         tenant_header: Option<HeaderName>,
     ) -> Result<Self, HandlerError> {
         let default_header = include_metadata.then_some(tenant::TENANT_HEADER);
         Ok(Self {
-            auth: auth.map(Handler::server).transpose()?,
+            auth: auth.map(AuthHandler::server).transpose()?,
             include_metadata,
             tenant_header: tenant_header.or(default_header),
         })
@@ -67,10 +67,10 @@ impl Identification {
     /// Identifies the sender of an HTTP request, including its address.
     ///
     /// # Errors
-    /// As [`Identification::identify_headers`].
-    pub async fn identify(&self, head: &Parts) -> Result<Sender, Refusal> {
+    /// As [`ClientIdentifier::identify_headers`].
+    pub async fn identify(&self, head: &Parts) -> Result<ClientIdentity, Refusal> {
         let client = head.extensions.get();
-        Ok(Sender {
+        Ok(ClientIdentity {
             client: client.map(|ClientAddress(address)| *address),
             ..self.identify_headers(&head.headers).await?
         })
@@ -81,7 +81,7 @@ impl Identification {
     /// # Errors
     /// If the credentials or the tenant name are invalid, or if the login may not write as that
     /// tenant.
-    pub async fn identify_headers(&self, headers: &HeaderMap) -> Result<Sender, Refusal> {
+    pub async fn identify_headers(&self, headers: &HeaderMap) -> Result<ClientIdentity, Refusal> {
         let mut pairs = match &self.auth {
             Some(auth) => auth.authenticate(headers).await?,
             None => Identity::new(),
@@ -101,7 +101,7 @@ impl Identification {
         if let Some(name) = tenant_header {
             pairs.push((name.as_str().to_owned(), tenant.as_str().to_owned()));
         }
-        Ok(Sender {
+        Ok(ClientIdentity {
             tenant,
             metadata: Metadata::new(pairs),
             client: None,
@@ -148,10 +148,10 @@ impl Identification {
     }
 }
 
-impl fmt::Debug for Identification {
+impl fmt::Debug for ClientIdentifier {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
-            .debug_struct("Identification")
+            .debug_struct("ClientIdentifier")
             .field("tenant_header", &self.tenant_header)
             .finish_non_exhaustive()
     }
@@ -191,24 +191,24 @@ mod tests {
     }
 
     async fn identify(
-        rule: &Identification,
+        rule: &ClientIdentifier,
         pairs: &[(&'static str, &str)],
-    ) -> Result<Sender, Refusal> {
+    ) -> Result<ClientIdentity, Refusal> {
         let pairs = pairs
             .iter()
             .map(|(name, value)| (HeaderName::from_static(name), value.parse().unwrap()));
         rule.identify_headers(&pairs.collect()).await
     }
 
-    fn anonymous(include_metadata: bool, header: Option<HeaderName>) -> Identification {
-        Identification::new(None, include_metadata, header).unwrap()
+    fn anonymous(include_metadata: bool, header: Option<HeaderName>) -> ClientIdentifier {
+        ClientIdentifier::new(None, include_metadata, header).unwrap()
     }
 
     #[tokio::test]
     async fn tenant_header_is_used_only_where_it_is_trusted() {
         let sent = [("x-scope-orgid", "a"), ("x-tenant", "b")];
         let untrusted = identify(&anonymous(false, None), &sent).await;
-        assert_eq!(untrusted, Ok(Sender::default()));
+        assert_eq!(untrusted, Ok(ClientIdentity::default()));
         let sender = identify(&anonymous(true, None), &sent).await.unwrap();
         assert_eq!(sender.tenant.as_str(), "a");
         assert!(sender.metadata.values("X-Tenant").eq(["b"]));
@@ -229,13 +229,13 @@ mod tests {
         }
         let twice = [("x-scope-orgid", "a"), ("x-scope-orgid", "b")];
         assert!(identify(&rule, &twice).await.is_err());
-        assert_eq!(identify(&rule, &[]).await, Ok(Sender::default()));
+        assert_eq!(identify(&rule, &[]).await, Ok(ClientIdentity::default()));
     }
 
     #[tokio::test]
     async fn login_outranks_the_header_unless_it_may_delegate() {
-        let auth = Handler::auth(&"mock".into(), None, Some(Arc::new(MockAuth)));
-        let rule = Identification::new(Some(&auth), true, None).unwrap();
+        let auth = AuthHandler::auth(&"mock".into(), None, Some(Arc::new(MockAuth)));
+        let rule = ClientIdentifier::new(Some(&auth), true, None).unwrap();
         for (user, header, expected) in [
             ("a", "", Ok("a")),
             ("a", "a", Ok("a")),
@@ -254,7 +254,7 @@ mod tests {
                 assert!(sender.metadata.values("x-scope-orgid").eq(expected));
             }
         }
-        let ignores_header = Identification::new(Some(&auth), false, None).unwrap();
+        let ignores_header = ClientIdentifier::new(Some(&auth), false, None).unwrap();
         let sent = [("user", "edge"), ("x-scope-orgid", "b")];
         let sender = identify(&ignores_header, &sent).await.unwrap();
         assert_eq!(sender.tenant.as_str(), "edge");

@@ -95,7 +95,7 @@ pub fn quote(out: &mut String, text: &str) {
 /// # Errors
 /// Fails with the reason and byte offset of a syntax error.
 pub fn read(text: &str) -> Result<Labels, LabelsError> {
-    let mut reader = Reader { text, at: 0 };
+    let mut reader = LabelTokenizer { text, at: 0 };
     reader.labels().map_err(|reason| LabelsError {
         text: text.chars().take(SHOWN_MAX).collect(),
         offset: reader.at,
@@ -107,12 +107,12 @@ pub fn read(text: &str) -> Result<Labels, LabelsError> {
 const SHOWN_MAX: usize = 200;
 
 /// A tokenizer for LogQL labels and selectors.
-pub struct Reader<'t> {
+pub struct LabelTokenizer<'t> {
     text: &'t str,
     at: usize,
 }
 
-impl<'t> Reader<'t> {
+impl<'t> LabelTokenizer<'t> {
     /// Starts at the beginning of `text`.
     pub fn new(text: &'t str) -> Self {
         Self { text, at: 0 }
@@ -132,7 +132,7 @@ impl<'t> Reader<'t> {
             }
         }
         self.expect("{")?;
-        while !self.take("}") {
+        while !self.consume("}") {
             let name = match self.quoted()? {
                 Some(name) => name,
                 None => self.name().ok_or("expected a label name or }")?.to_owned(),
@@ -146,7 +146,7 @@ impl<'t> Reader<'t> {
             if !value.is_empty() {
                 labels.set(name, value);
             }
-            if !self.take(",") {
+            if !self.consume(",") {
                 self.expect("}")?;
                 break;
             }
@@ -172,7 +172,7 @@ impl<'t> Reader<'t> {
     }
 
     /// Consumes the token if it is next.
-    pub fn take(&mut self, sign: &str) -> bool {
+    pub fn consume(&mut self, sign: &str) -> bool {
         let is_next = self.rest().starts_with(sign);
         if is_next {
             self.at += sign.len();
@@ -185,7 +185,7 @@ impl<'t> Reader<'t> {
     /// # Errors
     /// Fails if something else is next.
     pub fn expect(&mut self, sign: &str) -> Result<(), String> {
-        if self.take(sign) {
+        if self.consume(sign) {
             Ok(())
         } else {
             Err(format!("expected {sign}"))

@@ -6,7 +6,7 @@ use crate::go_text;
 
 /// Returns all pairs, or `None` unless the whole text is valid logfmt.
 pub fn pairs(text: &str) -> Option<Vec<(String, String)>> {
-    let mut pairs = Pairs::new(text);
+    let mut pairs = LogfmtPairs::new(text);
     let found = pairs
         .by_ref()
         .map(|(key, value)| (key.to_owned(), value.into_owned()));
@@ -15,13 +15,13 @@ pub fn pairs(text: &str) -> Option<Vec<(String, String)>> {
 }
 
 /// An iterator over pairs that stops at the first syntax error.
-pub struct Pairs<'t> {
+pub struct LogfmtPairs<'t> {
     rest: &'t str,
     /// Whether a syntax error was found.
     is_broken: bool,
 }
 
-impl<'t> Pairs<'t> {
+impl<'t> LogfmtPairs<'t> {
     /// Starts parsing `text`.
     pub fn new(text: &'t str) -> Self {
         Self {
@@ -36,7 +36,7 @@ impl<'t> Pairs<'t> {
     }
 }
 
-impl<'t> Iterator for Pairs<'t> {
+impl<'t> Iterator for LogfmtPairs<'t> {
     type Item = (&'t str, Cow<'t, str>);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -122,7 +122,7 @@ mod tests {
             (r#"a="\ud83d x" b=1"#, &[("a", "\u{fffd} x"), ("b", "1")]),
             ("=1 a=2", &[]),
         ] {
-            let pairs: Vec<_> = Pairs::new(text).collect();
+            let pairs: Vec<_> = LogfmtPairs::new(text).collect();
             let pairs: Vec<_> = pairs.iter().map(|(k, v)| (*k, &**v)).collect();
             assert_eq!(pairs, expected, "{text}");
         }

@@ -11,18 +11,18 @@ use std::{
 use engine::boxed;
 
 /// A component's positions, each consisting of `N` numbers.
-pub struct Positions<const N: usize> {
+pub struct PositionStore<const N: usize> {
     log: wal::Wal,
     /// Prefix of the counter names.
     prefix: String,
     names: [&'static str; N],
-    slots: Mutex<Slots<N>>,
+    slots: Mutex<PositionSlots<N>>,
 }
 
 /// All slots, indexed by target key.
 #[derive(Debug)]
-struct Slots<const N: usize> {
-    all: Vec<Slot<N>>,
+struct PositionSlots<const N: usize> {
+    all: Vec<PositionSlot<N>>,
     by_key: HashMap<u64, usize>,
     /// Unused slots, reused from the end.
     free: Vec<usize>,
@@ -30,7 +30,7 @@ struct Slots<const N: usize> {
 
 /// A reusable set of counters.
 #[derive(Clone, Debug)]
-struct Slot<const N: usize> {
+struct PositionSlot<const N: usize> {
     /// The persisted key of the owning target, or 0.
     key: wal::PersistentCounter,
     numbers: [wal::PersistentCounter; N],
@@ -40,12 +40,12 @@ struct Slot<const N: usize> {
 
 /// The read position of one target.
 #[derive(Clone, Debug)]
-pub struct Position<const N: usize> {
-    slot: Slot<N>,
+pub struct TargetPosition<const N: usize> {
+    slot: PositionSlot<N>,
     key: u64,
 }
 
-impl<const N: usize> Positions<N> {
+impl<const N: usize> PositionStore<N> {
     /// Loads a component's positions. First waits for commits in flight from the component's
     /// previous instance, since they can still move positions.
     ///
@@ -64,7 +64,7 @@ impl<const N: usize> Positions<N> {
             log: log.clone(),
             prefix,
             names,
-            slots: Mutex::new(Slots::new(Vec::new())),
+            slots: Mutex::new(PositionSlots::new(Vec::new())),
         };
         let known = log.tallies();
         let keys = known.iter().filter_map(|tally| {
@@ -74,18 +74,18 @@ impl<const N: usize> Positions<N> {
         let count = keys.max().map_or(0, |last: usize| last + 1);
         let slots = (0..count).map(|number| positions.slot(number));
         let slots = slots.collect::<Result<Vec<_>, _>>()?;
-        *positions.lock() = Slots::new(slots);
+        *positions.lock() = PositionSlots::new(slots);
         Ok(positions)
     }
 
-    fn slot(&self, number: usize) -> Result<Slot<N>, wal::Error> {
+    fn slot(&self, number: usize) -> Result<PositionSlot<N>, wal::Error> {
         let tally = |what: &str| {
             let name = format!("{}{number}:{what}", self.prefix);
             self.log.tally(&name)
         };
         let numbers: Result<Vec<wal::PersistentCounter>, _> =
             self.names.into_iter().map(tally).collect();
-        Ok(Slot {
+        Ok(PositionSlot {
             key: tally("key")?,
             numbers: numbers?
                 .try_into()
@@ -94,7 +94,7 @@ impl<const N: usize> Positions<N> {
         })
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Slots<N>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, PositionSlots<N>> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -102,7 +102,7 @@ impl<const N: usize> Positions<N> {
     ///
     /// # Errors
     /// Fails if the WAL cannot provide the counters.
-    pub fn of(&self, key: u64) -> Result<Position<N>, wal::Error> {
+    pub fn of(&self, key: u64) -> Result<TargetPosition<N>, wal::Error> {
         let mut slots = self.lock();
         let slots = &mut *slots;
         let at = match slots.by_key.get(&key) {
@@ -117,7 +117,7 @@ impl<const N: usize> Positions<N> {
         };
         slots.by_key.insert(key, at);
         slots.all[at].given_to = key;
-        Ok(Position {
+        Ok(TargetPosition {
             slot: slots.all[at].clone(),
             key,
         })
@@ -158,9 +158,9 @@ impl<const N: usize> Positions<N> {
     }
 }
 
-impl<const N: usize> Slots<N> {
-    fn new(all: Vec<Slot<N>>) -> Self {
-        let keys = all.iter().map(Slot::thing).enumerate();
+impl<const N: usize> PositionSlots<N> {
+    fn new(all: Vec<PositionSlot<N>>) -> Self {
+        let keys = all.iter().map(PositionSlot::thing).enumerate();
         let (free, taken): (Vec<_>, Vec<_>) = keys.partition(|(_, key)| *key == 0);
         Self {
             by_key: taken.into_iter().map(|(at, key)| (key, at)).collect(),
@@ -170,7 +170,7 @@ impl<const N: usize> Slots<N> {
     }
 }
 
-impl<const N: usize> Slot<N> {
+impl<const N: usize> PositionSlot<N> {
     /// The key of the owning target, or 0.
     fn thing(&self) -> u64 {
         match self.given_to {
@@ -184,7 +184,7 @@ impl<const N: usize> Slot<N> {
     }
 }
 
-impl<const N: usize> Position<N> {
+impl<const N: usize> TargetPosition<N> {
     /// Returns the position, or `None` if none was saved.
     pub fn get(&self) -> Option<[u64; N]> {
         (self.slot.key.get() == self.key).then(|| self.slot.get())
@@ -218,7 +218,7 @@ mod tests {
     async fn positions_persist_and_slots_are_reused() {
         let folder = tempfile::tempdir().unwrap();
         let open = async |log: &wal::Wal, component: &str| {
-            let opened = Positions::open(log, component, ["file", "offset"]);
+            let opened = PositionStore::open(log, component, ["file", "offset"]);
             opened.await.unwrap()
         };
         let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
@@ -263,7 +263,7 @@ mod tests {
         let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let queue = log.queue("lines", wal::QueueLimits::default()).unwrap();
         for offset in 1..=100 {
-            let positions = Positions::open(&log, "a", ["offset"]).await.unwrap();
+            let positions = PositionStore::open(&log, "a", ["offset"]).await.unwrap();
             let position = positions.of(7).unwrap();
             let expected = (offset > 1).then_some([offset - 1]);
             assert_eq!(position.get(), expected);

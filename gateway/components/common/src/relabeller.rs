@@ -7,7 +7,7 @@ use std::{
 
 use engine::{
     batch::Labels,
-    relabel::{Rules, Scratch},
+    relabel::{RelabelRules, RelabelScratch},
 };
 use prometheus_client::metrics::counter::Counter;
 use protos::prometheus::LabelSet;
@@ -43,10 +43,10 @@ impl RelabelArguments {
 
 /// Relabeling rules with a result cache.
 pub struct Relabeller {
-    rules: Rules,
+    rules: RelabelRules,
     /// Capacity of the cache.
     cache_capacity: usize,
-    known: Mutex<Cache>,
+    known: Mutex<RelabelCache>,
     /// Cache hits and misses.
     hits: Counter,
     misses: Counter,
@@ -54,16 +54,16 @@ pub struct Relabeller {
 
 /// Relabeling results. `None` means that the label set was dropped.
 #[derive(Default)]
-struct Cache {
+struct RelabelCache {
     labels: HashMap<Labels, Option<Labels>>,
     set: LabelSet,
-    scratch: Scratch,
+    scratch: RelabelScratch,
 }
 
 /// Holds the cache lock for one batch.
-pub struct Relabelling<'r> {
+pub struct RelabelGuard<'r> {
     relabeller: &'r Relabeller,
-    known: MutexGuard<'r, Cache>,
+    known: MutexGuard<'r, RelabelCache>,
 }
 
 impl Relabeller {
@@ -85,20 +85,20 @@ impl Relabeller {
     }
 
     /// The compiled rules.
-    pub fn rules(&self) -> &Rules {
+    pub fn rules(&self) -> &RelabelRules {
         &self.rules
     }
 
     /// Locks the cache for a batch.
-    pub fn begin(&self) -> Relabelling<'_> {
-        Relabelling {
+    pub fn begin(&self) -> RelabelGuard<'_> {
+        RelabelGuard {
             relabeller: self,
             known: self.known.lock().unwrap_or_else(PoisonError::into_inner),
         }
     }
 }
 
-impl Relabelling<'_> {
+impl RelabelGuard<'_> {
     /// Relabels `labels`. Returns `None` if they are dropped or end up empty.
     pub fn labels(&mut self, labels: &Labels) -> Option<Labels> {
         let Relabeller {
@@ -130,10 +130,10 @@ impl Relabelling<'_> {
 
 /// Relabels `labels` without a cache. Returns `None` if they are dropped or end up empty.
 pub fn relabel(
-    rules: &Rules,
+    rules: &RelabelRules,
     labels: &Labels,
     set: &mut LabelSet,
-    scratch: &mut Scratch,
+    scratch: &mut RelabelScratch,
 ) -> Option<Labels> {
     set.clear();
     for (name, value) in labels.iter() {

@@ -15,11 +15,11 @@ use engine::boxed;
 use http::{HeaderMap, Uri};
 use syntax::Secret;
 
-use keys::{CredentialFetcher, Keys};
+use keys::{AwsCredentials, CredentialFetcher};
 
 use crate::ArgumentError;
-pub use signature::Scope;
-use source::Source;
+pub use signature::CredentialScope;
+use source::CredentialSource;
 
 /// Credentials are refreshed this long before they expire, or halfway through a shorter lifetime.
 const MARGIN: Duration = Duration::from_secs(300);
@@ -106,23 +106,23 @@ pub fn endpoint(
 }
 
 /// Signs requests and caches credentials.
-pub struct Signer {
-    source: Source,
-    scope: Scope,
+pub struct Sigv4Signer {
+    source: CredentialSource,
+    scope: CredentialScope,
     fetcher: CredentialFetcher,
     /// Cached credentials and their refresh time.
-    kept: Mutex<Option<(Keys, Option<SystemTime>)>>,
+    kept: Mutex<Option<(AwsCredentials, Option<SystemTime>)>>,
     /// Lets one request at a time fetch credentials while the others wait for the result.
     fetch_lock: tokio::sync::Mutex<()>,
 }
 
-impl std::fmt::Debug for Signer {
+impl std::fmt::Debug for Sigv4Signer {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "Signer({:?})", self.source)
+        write!(formatter, "Sigv4Signer({:?})", self.source)
     }
 }
 
-impl Signer {
+impl Sigv4Signer {
     /// Creates a signer from the block and the environment.
     ///
     /// # Errors
@@ -215,7 +215,7 @@ impl Signer {
         Ok(Self {
             source,
             fetcher: CredentialFetcher::new(&region, block.use_fips_sts_endpoint, &variable),
-            scope: Scope {
+            scope: CredentialScope {
                 region,
                 service: block.service_name.clone(),
             },
@@ -240,7 +240,7 @@ impl Signer {
     #[boxed]
     pub async fn sign_for(
         &self,
-        scope: &Scope,
+        scope: &CredentialScope,
         url: &Uri,
         body: &[u8],
         now: SystemTime,
@@ -250,7 +250,7 @@ impl Signer {
         scope.sign(&keys, ("POST", url, body), now)
     }
 
-    async fn keys(&self, now: SystemTime) -> Result<Keys, String> {
+    async fn keys(&self, now: SystemTime) -> Result<AwsCredentials, String> {
         if let Some(keys) = self.kept(now) {
             return Ok(keys);
         }
@@ -267,7 +267,7 @@ impl Signer {
         Ok(keys)
     }
 
-    fn kept(&self, now: SystemTime) -> Option<Keys> {
+    fn kept(&self, now: SystemTime) -> Option<AwsCredentials> {
         let kept = self.lock();
         let (keys, renewal) = kept.as_ref()?;
         renewal
@@ -275,7 +275,7 @@ impl Signer {
             .then(|| keys.clone())
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<(Keys, Option<SystemTime>)>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Option<(AwsCredentials, Option<SystemTime>)>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,12 +10,12 @@ mod value;
 
 use std::borrow::Cow;
 
-use parser::Tree;
-pub use value::Datum;
+use parser::TemplateTree;
+pub use value::TemplateValue;
 
 /// A compiled template.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Template(Tree);
+pub struct Template(TemplateTree);
 
 /// Why a template cannot be compiled or executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,7 +49,7 @@ impl Template {
     ///
     /// # Errors
     /// See [`Template::run`].
-    pub fn run_on(&self, value: &Datum) -> Result<String, TemplateError> {
+    pub fn run_on(&self, value: &TemplateValue) -> Result<String, TemplateError> {
         run::run_on(&self.0, value).map_err(TemplateError::Execute)
     }
 }

@@ -17,13 +17,13 @@ pub struct TenantHeaderError {
 /// Configures how clients name their tenant. Specific to Corten.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Tenant {
+pub struct TenantBlock {
     /// The HTTP header or gRPC metadata key that contains the tenant name.
     #[attr(default = "X-Scope-OrgID")]
     pub header: String,
 }
 
-impl Tenant {
+impl TenantBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         self.name()
             .map(drop)

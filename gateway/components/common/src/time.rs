@@ -18,12 +18,12 @@ pub fn now() -> i64 {
 
 /// A parsed layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Layout {
-    parts: Vec<Part>,
+pub struct TimeLayout {
+    parts: Vec<LayoutElement>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
+enum LayoutElement {
     Text(String),
     LongMonth,
     Month,
@@ -89,30 +89,30 @@ const LONG_DAYS: [&str; 7] = [
 ];
 
 /// Layout tokens, each listed before its prefixes.
-const TOKENS: &[(&str, Part)] = &[
-    ("January", Part::LongMonth),
-    ("Jan", Part::Month),
-    ("Monday", Part::LongWeekDay),
-    ("Mon", Part::WeekDay),
-    ("MST", Part::ZoneName),
-    ("002", Part::ZeroYearDay),
-    ("01", Part::ZeroMonth),
-    ("02", Part::ZeroDay),
-    ("03", Part::ZeroHour12),
-    ("04", Part::ZeroMinute),
-    ("05", Part::ZeroSecond),
-    ("06", Part::Year),
-    ("15", Part::Hour),
-    ("1", Part::NumberMonth),
-    ("2006", Part::LongYear),
-    ("2", Part::Day),
-    ("__2", Part::UnderYearDay),
-    ("_2", Part::UnderDay),
-    ("3", Part::Hour12),
-    ("4", Part::Minute),
-    ("5", Part::Second),
-    ("PM", Part::UpperHalf),
-    ("pm", Part::LowerHalf),
+const TOKENS: &[(&str, LayoutElement)] = &[
+    ("January", LayoutElement::LongMonth),
+    ("Jan", LayoutElement::Month),
+    ("Monday", LayoutElement::LongWeekDay),
+    ("Mon", LayoutElement::WeekDay),
+    ("MST", LayoutElement::ZoneName),
+    ("002", LayoutElement::ZeroYearDay),
+    ("01", LayoutElement::ZeroMonth),
+    ("02", LayoutElement::ZeroDay),
+    ("03", LayoutElement::ZeroHour12),
+    ("04", LayoutElement::ZeroMinute),
+    ("05", LayoutElement::ZeroSecond),
+    ("06", LayoutElement::Year),
+    ("15", LayoutElement::Hour),
+    ("1", LayoutElement::NumberMonth),
+    ("2006", LayoutElement::LongYear),
+    ("2", LayoutElement::Day),
+    ("__2", LayoutElement::UnderYearDay),
+    ("_2", LayoutElement::UnderDay),
+    ("3", LayoutElement::Hour12),
+    ("4", LayoutElement::Minute),
+    ("5", LayoutElement::Second),
+    ("PM", LayoutElement::UpperHalf),
+    ("pm", LayoutElement::LowerHalf),
     ("-07:00:00", offset(false, true, true, true)),
     ("-070000", offset(false, false, true, true)),
     ("-07:00", offset(false, true, true, false)),
@@ -125,8 +125,8 @@ const TOKENS: &[(&str, Part)] = &[
     ("Z07", offset(true, false, false, false)),
 ];
 
-const fn offset(zulu: bool, colon: bool, minutes: bool, seconds: bool) -> Part {
-    Part::Offset {
+const fn offset(zulu: bool, colon: bool, minutes: bool, seconds: bool) -> LayoutElement {
+    LayoutElement::Offset {
         zulu,
         colon,
         minutes,
@@ -149,9 +149,9 @@ const NAMED: &[(&str, &str)] = &[
 ];
 
 /// Looks up a predefined layout.
-pub fn named(name: &str) -> Option<Layout> {
+pub fn named(name: &str) -> Option<TimeLayout> {
     let (_, layout) = NAMED.iter().find(|(known, _)| *known == name)?;
-    Some(Layout::new(layout))
+    Some(TimeLayout::new(layout))
 }
 
 /// Parses an RFC 3339 time to Unix nanoseconds.
@@ -207,21 +207,26 @@ pub enum FieldError {
     Zone(#[from] jiff::Error),
 }
 
-impl Layout {
+impl TimeLayout {
     /// Parses a Go layout.
     pub fn new(layout: &str) -> Self {
-        let mut parts: Vec<Part> = Vec::new();
+        let mut parts: Vec<LayoutElement> = Vec::new();
         let mut rest = layout;
         while let Some(first) = rest.chars().next() {
-            let is_behind_seconds = matches!(parts.last(), Some(Part::Second | Part::ZeroSecond));
+            let is_behind_seconds = matches!(
+                parts.last(),
+                Some(LayoutElement::Second | LayoutElement::ZeroSecond)
+            );
             let fraction = colon_fraction(rest).filter(|_| is_behind_seconds);
             let (part, length) = match fraction.or_else(|| sign(rest)) {
                 Some(found) => found,
-                None => (Part::Text(first.to_string()), first.len_utf8()),
+                None => (LayoutElement::Text(first.to_string()), first.len_utf8()),
             };
             rest = &rest[length..];
             match (parts.last_mut(), part) {
-                (Some(Part::Text(before)), Part::Text(text)) => before.push_str(&text),
+                (Some(LayoutElement::Text(before)), LayoutElement::Text(text)) => {
+                    before.push_str(&text)
+                }
                 (_, part) => parts.push(part),
             }
         }
@@ -230,7 +235,8 @@ impl Layout {
 
     /// Whether the layout includes a year.
     pub fn has_year(&self) -> bool {
-        let is_year = |part: &Part| matches!(part, Part::Year | Part::LongYear);
+        let is_year =
+            |part: &LayoutElement| matches!(part, LayoutElement::Year | LayoutElement::LongYear);
         self.parts.iter().any(is_year)
     }
 
@@ -287,7 +293,7 @@ impl Layout {
 }
 
 /// Matches a colon followed by three or more zeros or nines. Returns the part and its length.
-fn colon_fraction(layout: &str) -> Option<(Part, usize)> {
+fn colon_fraction(layout: &str) -> Option<(LayoutElement, usize)> {
     let digits = layout.strip_prefix(':')?;
     let other = digits.find(|letter: char| !letter.is_ascii_digit());
     let digits = &digits[..other.unwrap_or(digits.len())];
@@ -295,11 +301,12 @@ fn colon_fraction(layout: &str) -> Option<(Part, usize)> {
         .iter()
         .any(|all| all.starts_with(digits));
     let text = &layout[..=digits.len()];
-    (digits.len() >= 3 && is_fraction).then(|| (Part::ColonFraction(text.to_owned()), text.len()))
+    (digits.len() >= 3 && is_fraction)
+        .then(|| (LayoutElement::ColonFraction(text.to_owned()), text.len()))
 }
 
 /// Matches the token at the start of `layout`. Returns the part and its length.
-fn sign(layout: &str) -> Option<(Part, usize)> {
+fn sign(layout: &str) -> Option<(LayoutElement, usize)> {
     let digit = |at: usize| layout.as_bytes().get(at).is_some_and(u8::is_ascii_digit);
     // A fraction is a period or comma followed by only zeros or only nines.
     if layout.starts_with(['.', ',']) {
@@ -311,8 +318,8 @@ fn sign(layout: &str) -> Option<(Part, usize)> {
                 .count();
             if digits > 0 && !digit(1 + digits) {
                 let part = match fill {
-                    b'0' => Part::Fraction(digits),
-                    _ => Part::AnyFraction(digits),
+                    b'0' => LayoutElement::Fraction(digits),
+                    _ => LayoutElement::AnyFraction(digits),
                 };
                 return Some((part, 1 + digits));
             }
@@ -325,12 +332,12 @@ fn sign(layout: &str) -> Option<(Part, usize)> {
     }
     let (text, part) = TOKENS.iter().find(|(text, _)| layout.starts_with(text))?;
     let next = layout.as_bytes().get(text.len());
-    let in_word =
-        matches!(part, Part::Month | Part::WeekDay) && next.is_some_and(u8::is_ascii_lowercase);
+    let in_word = matches!(part, LayoutElement::Month | LayoutElement::WeekDay)
+        && next.is_some_and(u8::is_ascii_lowercase);
     (!in_word).then(|| (part.clone(), text.len()))
 }
 
-impl Part {
+impl LayoutElement {
     /// Parses this part and returns the remaining text.
     fn read<'t>(
         &self,
@@ -641,7 +648,7 @@ mod tests {
             "" => TimeZone::UTC,
             zone => TimeZone::get(zone).unwrap(),
         };
-        let layout = named(layout).unwrap_or_else(|| Layout::new(layout));
+        let layout = named(layout).unwrap_or_else(|| TimeLayout::new(layout));
         let time = layout
             .parse(text, &zone, now())
             .map_err(|error| error.to_string())?;
@@ -748,7 +755,7 @@ mod tests {
     #[test]
     fn infers_missing_year() {
         let at = |now: &str, text: &str| {
-            let layout = Layout::new("Jan _2 15:04:05");
+            let layout = TimeLayout::new("Jan _2 15:04:05");
             let time = layout
                 .parse(text, &TimeZone::UTC, now.parse().unwrap())
                 .unwrap();

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use engine::net::{
     client_certificates::ClientCertificates,
     server::Versions,
-    tls::{Pem, ServerTls, Settings, TlsError, left_out},
+    tls::{PemSource, ServerTls, TlsError, TlsSettings, left_out},
 };
 use syntax::Secret;
 
@@ -66,13 +66,13 @@ pub struct ServerTlsBlock {
     /// Loads the private key from a Trusted Platform Module (TPM). Not supported: `enabled` must be
     /// false.
     #[block]
-    pub tpm: Option<Tpm>,
+    pub tpm: Option<TpmBlock>,
 }
 
 /// Trusted Platform Module (TPM) settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Tpm {
+pub struct TpmBlock {
     /// Authorization value of the key.
     #[attr]
     pub auth: Option<Secret>,
@@ -87,7 +87,7 @@ pub struct Tpm {
     pub path: Option<String>,
 }
 
-impl Tpm {
+impl TpmBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.enabled {
             let reason = "must be false: keys in a trusted platform module are not supported; set \
@@ -116,7 +116,7 @@ impl ServerTlsBlock {
         protocols: &'static [&'static str],
     ) -> Result<ServerTls, TlsError> {
         let key_pem = self.key_pem.as_ref().map(Secret::expose);
-        let settings = Settings {
+        let settings = TlsSettings {
             ca: pem(pair(&self.ca_file, self.ca_pem.as_deref())),
             system_ca: self.include_system_ca_certs_pool,
             certificate: pem(pair(&self.cert_file, self.cert_pem.as_deref())),
@@ -180,10 +180,10 @@ pub fn check(pairs: [(&'static str, Pair<'_>); 3]) -> Result<(), ArgumentError> 
 }
 
 /// Returns the source of a certificate or key, if one is set.
-pub fn pem((file, text): Pair<'_>) -> Option<Pem> {
+pub fn pem((file, text): Pair<'_>) -> Option<PemSource> {
     match (file, text) {
         ("", "") => None,
-        ("", text) => Some(Pem::Text(text.to_owned())),
-        (file, _) => Some(Pem::File(PathBuf::from(file))),
+        ("", text) => Some(PemSource::Text(text.to_owned())),
+        (file, _) => Some(PemSource::File(PathBuf::from(file))),
     }
 }

@@ -29,7 +29,7 @@ const LINKS_MAX: usize = 40;
 
 /// How to detect changes.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Detector {
+pub enum ChangeDetector {
     /// File system notifications.
     #[keyword("fsnotify")]
     FileSystem,
@@ -40,19 +40,19 @@ pub enum Detector {
 
 /// Watches or polls a file or directory.
 #[derive(Debug)]
-pub struct Watch {
+pub struct PathWatcher {
     id: Arc<str>,
     path: PathBuf,
-    detector: Detector,
+    detector: ChangeDetector,
     poll: Interval,
     sender: mpsc::Sender<()>,
     events: mpsc::Receiver<()>,
     watcher: Option<RecommendedWatcher>,
 }
 
-impl Watch {
+impl PathWatcher {
     /// Creates a watch for the component `id`. The first call to `changed` returns immediately.
-    pub fn new(id: &Arc<str>, path: &Path, detector: Detector, every: Duration) -> Self {
+    pub fn new(id: &Arc<str>, path: &Path, detector: ChangeDetector, every: Duration) -> Self {
         let (sender, events) = mpsc::channel(1);
         let mut poll = tokio::time::interval(every);
         poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -75,7 +75,7 @@ impl Watch {
         }
         // The watched inode may have been replaced. Recreate the watch before the caller reads, so
         // that no change is missed.
-        if self.detector == Detector::FileSystem {
+        if self.detector == ChangeDetector::FileSystem {
             match watch(&self.path, self.sender.clone()) {
                 Ok(watcher) => self.watcher = Some(watcher),
                 Err(error) => {

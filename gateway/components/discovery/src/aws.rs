@@ -10,7 +10,7 @@ use bytes::Bytes;
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    sigv4::{Scope, Signer, Sigv4, endpoint},
+    sigv4::{CredentialScope, Sigv4, Sigv4Signer, endpoint},
 };
 use engine::{discovery::SOURCE_BYTES_MAX, graph::ComponentError};
 use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
@@ -28,7 +28,7 @@ const THROTTLING_CODES: [&str; 3] = ["Throttl", "RequestLimitExceeded", "TooMany
 /// The AWS account and region to discover instances in.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
-pub struct Account {
+pub struct AwsAccount {
     /// AWS access key ID. Without it and `secret_key`, credentials come from the environment, a
     /// profile, or the role of the pod, task or instance.
     #[attr(default)]
@@ -59,7 +59,7 @@ pub struct Account {
     pub client: HttpClientArguments,
 }
 
-impl Account {
+impl AwsAccount {
     /// # Errors
     /// Fails if an argument is invalid.
     pub fn check(&self) -> Result<(), ArgumentError> {
@@ -98,7 +98,7 @@ impl Account {
 
 /// An AWS service that lists instances.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Service {
+pub(super) struct AwsService {
     /// Its name in environment variables.
     pub(super) name: &'static str,
     /// Its host name prefix and signing name.
@@ -107,30 +107,30 @@ pub(super) struct Service {
 
 /// A client for one AWS service.
 #[derive(Debug)]
-pub(super) struct Aws {
-    pub(super) account: Account,
-    service: Service,
+pub(super) struct AwsClient {
+    pub(super) account: AwsAccount,
+    service: AwsService,
     client: HttpClient,
-    session: Mutex<Option<Arc<Session>>>,
+    session: Mutex<Option<Arc<AwsSession>>>,
 }
 
 /// The resolved endpoint and signer.
 #[derive(Debug)]
-pub(super) struct Session {
-    signer: Signer,
-    scope: Scope,
+pub(super) struct AwsSession {
+    signer: Sigv4Signer,
+    scope: CredentialScope,
     url: Uri,
 }
 
-impl Session {
+impl AwsSession {
     pub(super) fn region(&self) -> &str {
         &self.scope.region
     }
 }
 
-impl Aws {
+impl AwsClient {
     /// Creates a client without resolving credentials.
-    pub(super) fn new(account: Account, service: Service) -> Result<Self, ComponentError> {
+    pub(super) fn new(account: AwsAccount, service: AwsService) -> Result<Self, ComponentError> {
         Ok(Self {
             client: HttpClient::new(&account.client.without_credentials())?,
             account,
@@ -140,7 +140,7 @@ impl Aws {
     }
 
     /// Returns the cached session, or opens a new one.
-    pub(super) async fn session(&self) -> Result<Arc<Session>, ComponentError> {
+    pub(super) async fn session(&self) -> Result<Arc<AwsSession>, ComponentError> {
         let kept = self.lock().clone();
         if let Some(session) = kept {
             return Ok(session);
@@ -155,7 +155,7 @@ impl Aws {
         *self.lock() = None;
     }
 
-    async fn open(&self) -> Result<Session, ComponentError> {
+    async fn open(&self) -> Result<AwsSession, ComponentError> {
         let variable = |name: &str| env::var(name).ok();
         let account = &self.account;
         let (name, key) = match account.key() {
@@ -170,19 +170,19 @@ impl Aws {
             secret_key: key.cloned(),
             ..Sigv4::default()
         };
-        let signer = Signer::anywhere(&block, variable)?;
+        let signer = Sigv4Signer::anywhere(&block, variable)?;
         let region = signer.find_region().await?;
-        let Service { name, host } = self.service;
+        let AwsService { name, host } = self.service;
         let url = match account.endpoint.as_str() {
             "" => endpoint((name, host), &region, variable),
             url => url.to_owned(),
         };
         let url = format!("{}/", url.trim_end_matches('/'));
         let (url, _) = account.client.at(&url)?;
-        Ok(Session {
+        Ok(AwsSession {
             signer,
             url,
-            scope: Scope {
+            scope: CredentialScope {
                 region,
                 service: host.to_owned(),
             },
@@ -191,9 +191,9 @@ impl Aws {
 
     /// Sends a signed POST request with the given content type and headers. Like the AWS SDKs, it
     /// retries throttling, server errors and connection failures with jittered backoff.
-    pub(super) async fn ask(
+    pub(super) async fn send_signed(
         &self,
-        session: &Session,
+        session: &AwsSession,
         headers: (&'static str, HeaderMap),
         question: String,
     ) -> Result<Response<Bytes>, ComponentError> {
@@ -210,11 +210,11 @@ impl Aws {
 
     async fn send(
         &self,
-        session: &Session,
+        session: &AwsSession,
         (kind, mut headers): (&'static str, HeaderMap),
         question: String,
     ) -> Result<Response<Bytes>, ComponentError> {
-        let Session { signer, scope, url } = session;
+        let AwsSession { signer, scope, url } = session;
         let question = Bytes::from(question);
         let signed = signer.sign_for(scope, url, &question, SystemTime::now());
         let signed = signed.await?;
@@ -229,7 +229,7 @@ impl Aws {
         Ok(answer.await?)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<Arc<Session>>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Option<Arc<AwsSession>>> {
         self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -260,13 +260,13 @@ mod tests {
         let account = decode(&format!(
             "region = \"r\"\naccess_key = \"a\"\nsecret_key = \"b\"\nendpoint = \"http://{address}\""
         ));
-        let service = Service {
+        let service = AwsService {
             name: "EC2",
             host: "ec2",
         };
-        let aws = Aws::new(account.unwrap(), service).unwrap();
+        let aws = AwsClient::new(account.unwrap(), service).unwrap();
         let session = aws.session().await.unwrap();
-        let response = aws.ask(&session, ("text/plain", HeaderMap::new()), String::new());
+        let response = aws.send_signed(&session, ("text/plain", HeaderMap::new()), String::new());
         response.await.unwrap().status().as_u16()
     }
 

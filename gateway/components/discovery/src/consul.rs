@@ -20,7 +20,7 @@ use serde_json::Value;
 use syntax::Secret;
 
 use super::{
-    json::{Labels, ask, below, joined, list, text},
+    json::{PrefixedLabels, below, fetch, joined, list, text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -111,16 +111,16 @@ impl Arguments {
 
 /// A Consul client.
 #[derive(Debug)]
-pub struct Consul {
+pub struct ConsulDiscovery {
     arguments: Arguments,
     url: Uri,
     client: HttpClient,
 }
 
 /// The `discovery.consul` component.
-pub type Component = PollingDiscovery<Consul>;
+pub type Component = PollingDiscovery<ConsulDiscovery>;
 
-impl TargetSource for Consul {
+impl TargetSource for ConsulDiscovery {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_consul_rpc_failures";
 
@@ -155,7 +155,7 @@ impl TargetSource for Consul {
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let datacenter = match self.arguments.datacenter.as_str() {
-            "" => text(&self.ask("/v1/agent/self", &[]).await?["Config"]["Datacenter"]),
+            "" => text(&self.query("/v1/agent/self", &[]).await?["Config"]["Datacenter"]),
             datacenter => datacenter.to_owned(),
         };
         let found = stream::iter(self.services().await?)
@@ -166,8 +166,8 @@ impl TargetSource for Consul {
     }
 }
 
-impl Consul {
-    async fn ask(&self, path: &str, tags: &[String]) -> Result<Value, ComponentError> {
+impl ConsulDiscovery {
+    async fn query(&self, path: &str, tags: &[String]) -> Result<Value, ComponentError> {
         let arguments = &self.arguments;
         let nodes: Vec<String> = arguments
             .node_meta
@@ -188,7 +188,7 @@ impl Consul {
             parameters.push(("stale", ""));
         }
         let url = below(&self.url, path, &parameters)?;
-        ask(&self.client, &url).await
+        fetch(&self.client, &url).await
     }
 
     /// Returns the names of the matching services.
@@ -197,7 +197,7 @@ impl Consul {
         if !services.is_empty() && tags.is_empty() {
             return Ok(services.clone());
         }
-        let catalog = self.ask("/v1/catalog/services", &[]).await?;
+        let catalog = self.query("/v1/catalog/services", &[]).await?;
         let known = catalog.as_object().into_iter().flatten();
         let wanted = known.filter(|(name, its)| {
             let has = |tag: &String| list(its).iter().any(|its| its == tag.as_str());
@@ -214,7 +214,7 @@ impl Consul {
         let encoded =
             percent_encoding::utf8_percent_encode(&name, percent_encoding::NON_ALPHANUMERIC);
         let path = format!("/v1/health/service/{encoded}");
-        let found = self.ask(&path, &self.arguments.tags).await?;
+        let found = self.query(&path, &self.arguments.tags).await?;
         let target =
             |found: &Value| target(found, &name, datacenter, &self.arguments.tag_separator);
         Ok(list(&found).iter().map(target).collect())
@@ -224,7 +224,7 @@ impl Consul {
 /// Converts a service instance to a target.
 fn target(found: &Value, name: &str, datacenter: &str, tag_separator: &str) -> Target {
     let (node, service) = (&found["Node"], &found["Service"]);
-    let mut labels = Labels::new("__meta_consul_");
+    let mut labels = PrefixedLabels::new("__meta_consul_");
     labels.set_text("service", name);
     labels.set_text("dc", datacenter);
     labels.set_text("health", health(&found["Checks"]));
@@ -287,7 +287,7 @@ mod tests {
             ),
         ] {
             let arguments = decode(&format!("server = {server:?}\nscheme = {scheme:?}"));
-            let consul = Consul::new(arguments.unwrap()).unwrap();
+            let consul = ConsulDiscovery::new(arguments.unwrap()).unwrap();
             assert_eq!(below(&consul.url, "/v1/agent", &[]).unwrap(), expected);
         }
         let error = decode::<Arguments>("server = \"unix://consul/socket\"").unwrap_err();

@@ -17,7 +17,7 @@ use common::{ArgumentError, meters::counter};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
-    net::Names,
+    net::DnsResolver,
 };
 use hickory_resolver::proto::rr::{RData, RecordType};
 use prometheus_client::metrics::counter::Counter;
@@ -95,17 +95,17 @@ fn record_type(word: &str) -> Option<RecordType> {
 
 /// Queries names and keeps each one's last successful result.
 #[derive(Debug)]
-pub struct Search {
+pub struct DnsDiscovery {
     arguments: Arguments,
     kind: RecordType,
     /// The last successful result for each name.
     found: Mutex<BTreeMap<String, Vec<Target>>>,
-    meters: Meters,
+    meters: DnsLookupMetrics,
 }
 
 /// Lookup metrics.
 #[derive(Clone, Debug, Default)]
-pub struct Meters {
+pub struct DnsLookupMetrics {
     lookups: Counter,
     failures: Counter,
 }
@@ -113,7 +113,7 @@ pub struct Meters {
 /// The `discovery.dns` component.
 #[derive(Debug)]
 pub struct Component {
-    search: Search,
+    search: DnsDiscovery,
     finder: DiscoveryState,
 }
 
@@ -123,7 +123,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let count = |name, help| counter(&ctx, name, help);
-        let meters = Meters {
+        let meters = DnsLookupMetrics {
             lookups: count("prometheus_sd_dns_lookups", "DNS lookups performed"),
             failures: count(
                 "prometheus_sd_dns_lookup_failures",
@@ -131,7 +131,7 @@ impl graph::Component for Component {
             ),
         };
         Ok(Self {
-            search: Search::new(arguments, meters),
+            search: DnsDiscovery::new(arguments, meters),
             finder: DiscoveryState::new(ctx),
         })
     }
@@ -146,9 +146,9 @@ impl graph::Component for Component {
     }
 }
 
-impl Search {
+impl DnsDiscovery {
     /// Creates a discoverer without querying.
-    pub fn new(arguments: Arguments, meters: Meters) -> Self {
+    pub fn new(arguments: Arguments, meters: DnsLookupMetrics) -> Self {
         Self {
             kind: record_type(&arguments.kind).unwrap_or(RecordType::SRV),
             found: Mutex::default(),
@@ -158,26 +158,26 @@ impl Search {
     }
 
     /// Reports all targets at every interval until cancelled.
-    pub async fn follow(&self, taker: &impl TargetSink, stop: CancellationToken) {
+    pub async fn follow(&self, event_sink: &impl TargetSink, stop: CancellationToken) {
         every(self.arguments.refresh_interval, stop, || {
-            self.refresh(taker)
+            self.refresh(event_sink)
         })
         .await;
     }
 
-    async fn refresh(&self, taker: &impl TargetSink) {
+    async fn refresh(&self, event_sink: &impl TargetSink) {
         // Reload the resolver configuration, which may have changed.
-        match Names::of_system() {
-            Ok(resolver) => self.refresh_with(&resolver, taker).await,
+        match DnsResolver::of_system() {
+            Ok(resolver) => self.refresh_with(&resolver, event_sink).await,
             Err(error) => {
                 let message =
                     format!("failed to read the system's resolver configuration: {error}");
-                taker.failed(message);
+                event_sink.failed(message);
             }
         }
     }
 
-    async fn refresh_with(&self, resolver: &Names, taker: &impl TargetSink) {
+    async fn refresh_with(&self, resolver: &DnsResolver, event_sink: &impl TargetSink) {
         let mut problem = None;
         for names in self.arguments.names.chunks(CONCURRENT_LOOKUPS_MAX) {
             let asked = names.iter().map(|name| self.look_up(resolver, name));
@@ -191,10 +191,10 @@ impl Search {
             }
         }
         let targets: Vec<Target> = self.lock().values().flatten().cloned().collect();
-        taker.take(targets, problem);
+        event_sink.update(targets, problem);
     }
 
-    async fn look_up(&self, resolver: &Names, name: &str) -> Result<Vec<Target>, String> {
+    async fn look_up(&self, resolver: &DnsResolver, name: &str) -> Result<Vec<Target>, String> {
         self.meters.lookups.inc();
         match resolver.records(name, self.kind).await {
             Ok(records) => {

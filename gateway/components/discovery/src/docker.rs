@@ -14,7 +14,7 @@ use bollard::query_parameters::{ListContainersOptionsBuilder, ListNetworksOption
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    docker::{Host, unused},
+    docker::{DockerHost, unused},
 };
 use engine::{discovery::Target, graph::ComponentError, net::dial::sentence};
 
@@ -45,12 +45,12 @@ pub struct Arguments {
     client: HttpClientArguments,
     /// Filters the list of containers.
     #[block]
-    filter: Vec<Filter>,
+    filter: Vec<DockerFilter>,
 }
 
 /// A Docker API filter.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Filter {
+pub struct DockerFilter {
     /// Name of the filter in the Docker API.
     #[attr]
     pub(super) name: String,
@@ -67,7 +67,7 @@ impl Arguments {
                 "must be greater than 0",
             ));
         }
-        let host = Host::parse(&self.host);
+        let host = DockerHost::parse(&self.host);
         host.map(drop)
             .map_err(|why| ArgumentError::new("host", why))
     }
@@ -88,22 +88,22 @@ impl Arguments {
 
 /// A Docker daemon client.
 #[derive(Debug)]
-pub struct Engine {
-    host: Host,
+pub struct DockerDiscovery {
+    host: DockerHost,
     client: HttpClient,
     arguments: Arguments,
 }
 
 /// The `discovery.docker` component.
-pub type Component = PollingDiscovery<Engine>;
+pub type Component = PollingDiscovery<DockerDiscovery>;
 
-impl TargetSource for Engine {
+impl TargetSource for DockerDiscovery {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_docker_failures";
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         Ok(Self {
-            host: Host::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
+            host: DockerHost::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
             client: HttpClient::new(&arguments.client)?,
             arguments,
         })
@@ -117,12 +117,12 @@ impl TargetSource for Engine {
         let place = &self.arguments.host;
         let failed =
             |why| format!("failed to list containers from the Docker daemon at {place}: {why}");
-        Ok(self.ask().await.map_err(failed)?)
+        Ok(self.list_targets().await.map_err(failed)?)
     }
 }
 
-impl Engine {
-    async fn ask(&self) -> Result<Vec<Target>, ComponentError> {
+impl DockerDiscovery {
+    async fn list_targets(&self) -> Result<Vec<Target>, ComponentError> {
         let engine = self
             .host
             .connect(&self.client, self.arguments.refresh_interval)?;

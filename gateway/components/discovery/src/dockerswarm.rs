@@ -15,7 +15,7 @@ use std::{
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    docker::{Host, unused},
+    docker::{DockerHost, unused},
 };
 use engine::{
     discovery::{SOURCE_BYTES_MAX, Target},
@@ -26,8 +26,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use super::{
-    docker::Filter,
-    json::{Labels, list, text},
+    docker::DockerFilter,
+    json::{PrefixedLabels, list, text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -42,7 +42,7 @@ pub struct Arguments {
     host: String,
     /// Type of target to discover: `services`, `tasks` or `nodes`.
     #[attr]
-    role: Role,
+    role: SwarmRole,
     /// Port to use for nodes, and for services and tasks without published ports.
     #[attr(default = 80)]
     port: u16,
@@ -53,12 +53,12 @@ pub struct Arguments {
     client: HttpClientArguments,
     /// Filters the list of services, tasks or nodes.
     #[block]
-    filter: Vec<Filter>,
+    filter: Vec<DockerFilter>,
 }
 
 /// The type of target to discover.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum SwarmRole {
     /// One target per published port and virtual IP of each service.
     #[keyword("services")]
     Services,
@@ -78,7 +78,7 @@ impl Arguments {
                 "must be greater than 0",
             ));
         }
-        let host = Host::parse(&self.host);
+        let host = DockerHost::parse(&self.host);
         host.map(drop)
             .map_err(|why| ArgumentError::new("host", why))
     }
@@ -90,22 +90,22 @@ impl Arguments {
 
 /// A client for a Swarm manager.
 #[derive(Debug)]
-pub struct Swarm {
+pub struct SwarmDiscovery {
     arguments: Arguments,
-    host: Host,
+    host: DockerHost,
     client: HttpClient,
 }
 
 /// The `discovery.dockerswarm` component.
-pub type Component = PollingDiscovery<Swarm>;
+pub type Component = PollingDiscovery<SwarmDiscovery>;
 
-impl TargetSource for Swarm {
+impl TargetSource for SwarmDiscovery {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_dockerswarm_failures";
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         Ok(Self {
-            host: Host::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
+            host: DockerHost::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
             client: HttpClient::new(&arguments.client)?,
             arguments,
         })
@@ -116,26 +116,26 @@ impl TargetSource for Swarm {
     }
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
-        let wanted = self.ask(self.arguments.role.as_str(), true).await?;
+        let wanted = self.query(self.arguments.role.as_str(), true).await?;
         let port = self.arguments.port;
         match self.arguments.role {
-            Role::Nodes => {
+            SwarmRole::Nodes => {
                 let nodes = list(&wanted).iter();
                 Ok(nodes
                     .map(|node| manager(node).at(&address(node), port))
                     .collect())
             }
-            Role::Services => {
+            SwarmRole::Services => {
                 let networks = self.networks().await?;
                 let services = list(&wanted).iter();
                 Ok(services
                     .flat_map(|found| service_targets(found, &networks, port))
                     .collect())
             }
-            Role::Tasks => {
+            SwarmRole::Tasks => {
                 let context = TaskContext {
-                    services: by_id(&self.ask("services", false).await?),
-                    nodes: by_id(&self.ask("nodes", false).await?),
+                    services: by_id(&self.query("services", false).await?),
+                    nodes: by_id(&self.query("nodes", false).await?),
                     networks: self.networks().await?,
                 };
                 let tasks = list(&wanted).iter();
@@ -145,8 +145,8 @@ impl TargetSource for Swarm {
     }
 }
 
-impl Swarm {
-    async fn ask(&self, what: &str, is_filtered: bool) -> Result<Value, String> {
+impl SwarmDiscovery {
+    async fn query(&self, what: &str, is_filtered: bool) -> Result<Value, String> {
         let mut filters: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
         for filter in self.arguments.filter.iter().filter(|_| is_filtered) {
             filters
@@ -184,8 +184,8 @@ impl Swarm {
     }
 
     /// Returns the labels of each network by ID.
-    async fn networks(&self) -> Result<HashMap<String, Labels>, String> {
-        let networks = self.ask("networks", false).await?;
+    async fn networks(&self) -> Result<HashMap<String, PrefixedLabels>, String> {
+        let networks = self.query("networks", false).await?;
         let labels = |network: &Value| {
             let mut labels = labels();
             for (name, field) in [("id", "Id"), ("name", "Name"), ("scope", "Scope")] {
@@ -204,8 +204,8 @@ impl Swarm {
     }
 }
 
-fn labels() -> Labels {
-    Labels::new("__meta_dockerswarm_")
+fn labels() -> PrefixedLabels {
+    PrefixedLabels::new("__meta_dockerswarm_")
 }
 
 fn by_id(found: &Value) -> HashMap<String, Value> {
@@ -230,7 +230,7 @@ fn address(node: &Value) -> String {
     text(&node["Status"]["Addr"])
 }
 
-fn node(node: &Value) -> Labels {
+fn node(node: &Value) -> PrefixedLabels {
     let mut labels = labels();
     let (spec, about) = (&node["Spec"], &node["Description"]);
     for (name, value) in [
@@ -250,7 +250,7 @@ fn node(node: &Value) -> Labels {
 }
 
 /// Returns a node's labels plus those that only the `nodes` role has.
-fn manager(found: &Value) -> Labels {
+fn manager(found: &Value) -> PrefixedLabels {
     let mut labels = node(found);
     let version = &found["Description"]["Engine"]["EngineVersion"];
     labels.set("node_engine_version", version);
@@ -268,7 +268,7 @@ fn manager(found: &Value) -> Labels {
 
 // === services ===
 
-fn service(service: &Value) -> Labels {
+fn service(service: &Value) -> PrefixedLabels {
     let mut labels = labels();
     let spec = &service["Spec"];
     labels.set("service_id", &service["ID"]);
@@ -283,7 +283,11 @@ fn service(service: &Value) -> Labels {
     labels
 }
 
-fn service_targets(found: &Value, networks: &HashMap<String, Labels>, port: u16) -> Vec<Target> {
+fn service_targets(
+    found: &Value,
+    networks: &HashMap<String, PrefixedLabels>,
+    port: u16,
+) -> Vec<Target> {
     let mut common = service(found);
     let container = &found["Spec"]["TaskTemplate"]["ContainerSpec"];
     if !container.is_null() {
@@ -321,7 +325,7 @@ fn service_targets(found: &Value, networks: &HashMap<String, Labels>, port: u16)
 struct TaskContext {
     services: HashMap<String, Value>,
     nodes: HashMap<String, Value>,
-    networks: HashMap<String, Labels>,
+    networks: HashMap<String, PrefixedLabels>,
 }
 
 impl TaskContext {
@@ -350,7 +354,7 @@ impl TaskContext {
             .into_iter()
             .for_each(|found| common.extend(&node(found)));
 
-        let at = |common: &Labels, host: &str, port: &Value| {
+        let at = |common: &PrefixedLabels, host: &str, port: &Value| {
             let mut labels = common.clone();
             labels.set("task_port_publish_mode", &port["PublishMode"]);
             labels.at(host, text(&port["PublishedPort"]))

@@ -32,8 +32,8 @@ use http::HeaderMap;
 use serde_json::Value;
 
 use super::{
-    aws::{Account, Aws, Service, Session},
-    json::{Labels, list, text},
+    aws::{AwsAccount, AwsClient, AwsService, AwsSession},
+    json::{PrefixedLabels, list, text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -47,7 +47,7 @@ const VERSION: &str = "2016-11-15";
 /// Maximum network interface index, far above any real one.
 const CARDS_MAX: usize = 1000;
 
-const EC2: Service = Service {
+const EC2: AwsService = AwsService {
     name: "EC2",
     host: "ec2",
 };
@@ -56,16 +56,16 @@ const EC2: Service = Service {
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
     #[squash]
-    pub account: Account,
+    pub account: AwsAccount,
     /// Filters the list of instances. All filters must match.
     #[block]
-    pub filter: Vec<Filter>,
+    pub filter: Vec<Ec2Filter>,
 }
 
 /// An EC2 API filter.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Filter {
+pub struct Ec2Filter {
     /// Name of the filter in the EC2 API, such as `tag:team` or `instance-state-name`.
     #[attr]
     pub name: String,
@@ -74,7 +74,7 @@ pub struct Filter {
     pub values: Vec<String>,
 }
 
-impl Filter {
+impl Ec2Filter {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.values.is_empty() {
             Err(ArgumentError::new("values", "must not be empty"))
@@ -89,23 +89,23 @@ type Zones = BTreeMap<String, String>;
 
 /// An EC2 client for one region.
 #[derive(Debug)]
-pub struct Ec2 {
-    aws: Aws,
-    filter: Vec<Filter>,
+pub struct Ec2Discovery {
+    aws: AwsClient,
+    filter: Vec<Ec2Filter>,
     /// Cached after the first success, because zones do not change.
     zones: Mutex<Option<Arc<Zones>>>,
 }
 
 /// The `discovery.ec2` component.
-pub type Component = PollingDiscovery<Ec2>;
+pub type Component = PollingDiscovery<Ec2Discovery>;
 
-impl TargetSource for Ec2 {
+impl TargetSource for Ec2Discovery {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_ec2_failures";
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         Ok(Self {
-            aws: Aws::new(arguments.account, EC2)?,
+            aws: AwsClient::new(arguments.account, EC2)?,
             filter: arguments.filter,
             zones: Mutex::default(),
         })
@@ -123,10 +123,10 @@ impl TargetSource for Ec2 {
     }
 }
 
-impl Ec2 {
+impl Ec2Discovery {
     async fn instances(
         &self,
-        session: &Session,
+        session: &AwsSession,
         zones: &Zones,
     ) -> Result<Vec<Target>, ComponentError> {
         let mut targets = Vec::new();
@@ -144,11 +144,11 @@ impl Ec2 {
             if !next.is_empty() {
                 parameters.push(("NextToken".to_owned(), &next));
             }
-            let page = self.ask(session, "DescribeInstances", parameters).await?;
+            let page = self.query(session, "DescribeInstances", parameters).await?;
             for reservation in list(&page["reservationSet"]) {
                 let instances = list(&reservation["instancesSet"]).iter();
                 targets.extend(instances.filter_map(|instance| {
-                    let mut labels = Labels::new("__meta_ec2_");
+                    let mut labels = PrefixedLabels::new("__meta_ec2_");
                     labels.set_text("region", session.region());
                     labels.set_some("owner_id", &reservation["ownerId"]);
                     target(labels, instance, zones, self.aws.account.port)
@@ -163,13 +163,13 @@ impl Ec2 {
     }
 
     /// Returns the zones, or an empty map if the request fails, for example for lack of permission.
-    async fn zones(&self, session: &Session) -> Arc<Zones> {
+    async fn zones(&self, session: &AwsSession) -> Arc<Zones> {
         let lock = || self.zones.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = lock().clone();
         if let Some(kept) = kept {
             return kept;
         }
-        let found = self.ask(session, "DescribeAvailabilityZones", Vec::new());
+        let found = self.query(session, "DescribeAvailabilityZones", Vec::new());
         match found.await {
             Ok(found) => {
                 let zones = list(&found["availabilityZoneInfo"]).iter();
@@ -185,9 +185,9 @@ impl Ec2 {
         }
     }
 
-    async fn ask(
+    async fn query(
         &self,
-        session: &Session,
+        session: &AwsSession,
         action: &str,
         parameters: Vec<(String, &str)>,
     ) -> Result<Value, ComponentError> {
@@ -197,7 +197,9 @@ impl Ec2 {
             .extend_pairs(parameters)
             .finish();
         let kind = "application/x-www-form-urlencoded; charset=utf-8";
-        let asked = self.aws.ask(session, (kind, HeaderMap::new()), question);
+        let asked = self
+            .aws
+            .send_signed(session, (kind, HeaderMap::new()), question);
         let answer = asked.await?;
         let said = xml::read(&String::from_utf8_lossy(answer.body()));
         if !answer.status().is_success() {
@@ -235,7 +237,12 @@ fn ipv6_addresses(cards: &[Value]) -> (Vec<String>, Vec<String>) {
 
 /// Converts an instance to a target. Returns `None` for terminated instances, which have no
 /// address.
-fn target(mut labels: Labels, instance: &Value, zones: &Zones, port: u16) -> Option<Target> {
+fn target(
+    mut labels: PrefixedLabels,
+    instance: &Value,
+    zones: &Zones,
+    port: u16,
+) -> Option<Target> {
     let cards = match &instance["vpcId"] {
         Value::Null => &[],
         _ => list(&instance["networkInterfaceSet"]),

@@ -17,7 +17,7 @@ use http::Uri;
 use serde_json::Value;
 
 use super::{
-    json::{Labels, ask, below, text},
+    json::{PrefixedLabels, below, fetch, text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -52,16 +52,16 @@ impl Arguments {
 
 /// A Eureka client.
 #[derive(Debug)]
-pub struct Eureka {
+pub struct EurekaDiscovery {
     interval: Duration,
     url: Uri,
     client: HttpClient,
 }
 
 /// The `discovery.eureka` component.
-pub type Component = PollingDiscovery<Eureka>;
+pub type Component = PollingDiscovery<EurekaDiscovery>;
 
-impl TargetSource for Eureka {
+impl TargetSource for EurekaDiscovery {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_eureka_failures";
 
@@ -80,7 +80,7 @@ impl TargetSource for Eureka {
     }
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
-        let found = ask(&self.client, &self.url).await?;
+        let found = fetch(&self.client, &self.url).await?;
         let apps = some(&found["applications"]["application"]);
         let instances = apps.flat_map(|app| {
             let instances = some(&app["instance"]);
@@ -101,7 +101,7 @@ fn some(value: &Value) -> impl Iterator<Item = &Value> {
 
 /// Converts an instance to a target.
 fn target(app: &Value, instance: &Value) -> Target {
-    let mut labels = Labels::new("__meta_eureka_app_");
+    let mut labels = PrefixedLabels::new("__meta_eureka_app_");
     labels.set("name", app);
     for (name, field) in [
         ("country_id", "countryId"),

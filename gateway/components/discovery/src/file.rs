@@ -23,10 +23,10 @@ use common::{
     ArgumentError,
     files::Glob,
     meters::counter,
-    watch::{Detector, Watch},
+    watch::{ChangeDetector, PathWatcher},
 };
 use engine::{
-    discovery::{SOURCE_BYTES_MAX, Source, Target, parse_json, parse_yaml},
+    discovery::{SOURCE_BYTES_MAX, SourceLabel, Target, parse_json, parse_yaml},
     graph::{self, ComponentContext, ComponentError},
 };
 use prometheus_client::metrics::counter::Counter;
@@ -75,7 +75,7 @@ impl Arguments {
             ));
         }
         for file in &self.files {
-            Pattern::new(file)
+            PathPattern::new(file)
                 .map_err(|why| ArgumentError::new("files", format!("contains {file:?}, {why}")))?;
         }
         Ok(())
@@ -84,14 +84,14 @@ impl Arguments {
 
 /// A path or glob.
 #[derive(Clone, Debug)]
-struct Pattern {
+struct PathPattern {
     path: PathBuf,
     glob: Glob,
     /// The directory that contains all matches.
     folder: PathBuf,
 }
 
-impl Pattern {
+impl PathPattern {
     fn new(text: &str) -> Result<Self, ComponentError> {
         if !is_json(text) && !is_yaml(text) {
             return Err("which does not end with .json, .yml or .yaml".into());
@@ -132,9 +132,9 @@ impl Pattern {
 
 /// Reads the files and keeps each one's last valid targets.
 #[derive(Debug)]
-pub struct Search {
+pub struct FileDiscovery {
     arguments: Arguments,
-    patterns: Vec<Pattern>,
+    patterns: Vec<PathPattern>,
     found: Mutex<BTreeMap<PathBuf, Vec<Target>>>,
     errors: Counter,
     /// The ID of the owning component.
@@ -144,7 +144,7 @@ pub struct Search {
 /// The `discovery.file` component.
 #[derive(Debug)]
 pub struct Component {
-    search: Arc<Search>,
+    search: Arc<FileDiscovery>,
     finder: DiscoveryState,
 }
 
@@ -159,7 +159,7 @@ impl graph::Component for Component {
             "Target files that could not be read",
         );
         Ok(Self {
-            search: Arc::new(Search::new(arguments, ctx.id().clone(), errors)?),
+            search: Arc::new(FileDiscovery::new(arguments, ctx.id().clone(), errors)?),
             finder: DiscoveryState::new(ctx),
         })
     }
@@ -177,7 +177,7 @@ impl graph::Component for Component {
 }
 
 /// Waits for a change in any directory, or for the refresh interval.
-async fn any_changed(watches: &mut [Watch]) {
+async fn any_changed(watches: &mut [PathWatcher]) {
     if watches.is_empty() {
         return std::future::pending().await;
     }
@@ -185,14 +185,14 @@ async fn any_changed(watches: &mut [Watch]) {
     futures::future::select_all(all).await;
 }
 
-impl Search {
+impl FileDiscovery {
     /// Creates a discoverer without reading.
     ///
     /// # Errors
     /// Fails if a path is invalid.
     pub fn new(arguments: Arguments, id: Arc<str>, errors: Counter) -> Result<Self, String> {
-        let patterns = arguments.files.iter().map(|file| Pattern::new(file));
-        let patterns: Result<Vec<Pattern>, _> = patterns.collect();
+        let patterns = arguments.files.iter().map(|file| PathPattern::new(file));
+        let patterns: Result<Vec<PathPattern>, _> = patterns.collect();
         Ok(Self {
             patterns: patterns.map_err(|why| format!("files: a path {why}"))?,
             found: Mutex::default(),
@@ -203,18 +203,20 @@ impl Search {
     }
 
     /// Reports all targets now and after every change.
-    pub async fn follow(self: &Arc<Self>, taker: &impl TargetSink) -> Infallible {
+    pub async fn follow(self: &Arc<Self>, event_sink: &impl TargetSink) -> Infallible {
         let interval = self.arguments.refresh_interval;
         let folders: BTreeSet<&Path> = self.patterns.iter().map(|one| &*one.folder).collect();
-        let watch = |folder: &Path| Watch::new(&self.id, folder, Detector::FileSystem, interval);
-        let mut watches: Vec<Watch> = folders.into_iter().map(watch).collect();
+        let watch = |folder: &Path| {
+            PathWatcher::new(&self.id, folder, ChangeDetector::FileSystem, interval)
+        };
+        let mut watches: Vec<PathWatcher> = folders.into_iter().map(watch).collect();
         loop {
             let this = self.clone();
             let read = tokio::task::spawn_blocking(move || this.read()).await;
             let problems =
                 read.unwrap_or_else(|error| vec![format!("failed to read target files: {error}")]);
             let targets = self.lock().values().flatten().cloned().collect();
-            taker.take(targets, problems.into_iter().next());
+            event_sink.update(targets, problems.into_iter().next());
             any_changed(&mut watches).await;
         }
     }
@@ -265,7 +267,7 @@ fn read(path: &Path) -> Result<Vec<Target>, String> {
         )));
     }
     let place = absolute(path).unwrap_or_else(|_| path.to_owned());
-    let source = Source {
+    let source = SourceLabel {
         label: "__meta_filepath",
         value: &place.to_string_lossy(),
     };
@@ -309,16 +311,16 @@ mod tests {
             ("none/*.json", &[]),
         ] {
             let mut found = BTreeSet::new();
-            let pattern = Pattern::new(&format!("{root}/{pattern}")).unwrap();
+            let pattern = PathPattern::new(&format!("{root}/{pattern}")).unwrap();
             pattern.expand(&mut found).unwrap();
             let expected = expected.iter().map(|name| folder.path().join(name));
             assert_eq!(found, expected.collect(), "{pattern:?}");
         }
         for (text, folder) in [("/*/x.json", "/"), ("x.json", "."), ("/a/b*/c.yml", "/a")] {
-            assert_eq!(Pattern::new(text).unwrap().folder, Path::new(folder));
+            assert_eq!(PathPattern::new(text).unwrap().folder, Path::new(folder));
         }
         for bad in ["a.txt", "a", "yml", "[a.json"] {
-            assert!(Pattern::new(bad).is_err(), "{bad}");
+            assert!(PathPattern::new(bad).is_err(), "{bad}");
         }
     }
 

@@ -18,7 +18,7 @@ use super::Exports;
 /// Receives the results of a discoverer.
 pub trait TargetSink: Send + Sync {
     /// Receives the current targets. If there is a `problem`, some of them are stale.
-    fn take(&self, targets: Vec<Target>, problem: Option<String>);
+    fn update(&self, targets: Vec<Target>, problem: Option<String>);
 
     /// Reports a failed refresh. The previous targets remain.
     fn failed(&self, message: String);
@@ -52,14 +52,14 @@ impl DiscoveryState {
 }
 
 impl TargetSink for DiscoveryState {
-    fn take(&self, targets: Vec<Target>, problem: Option<String>) {
+    fn update(&self, targets: Vec<Target>, problem: Option<String>) {
         let count = targets.len();
         if count > TARGETS_MAX {
             return self.failed(format!(
                 "more than {TARGETS_MAX} targets; split them across several components"
             ));
         }
-        if self.refresh.take(targets) {
+        if self.refresh.update(targets) {
             self.ctx.publish(&self.exports());
         }
         match problem {

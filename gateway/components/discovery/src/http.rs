@@ -14,7 +14,7 @@ use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
 };
 use engine::{
-    discovery::{SOURCE_BYTES_MAX, Source, Target, parse_json},
+    discovery::{SOURCE_BYTES_MAX, SourceLabel, Target, parse_json},
     graph::ComponentError,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
@@ -88,16 +88,16 @@ impl Arguments {
 
 /// A client for an HTTP discovery endpoint.
 #[derive(Debug)]
-pub struct Http {
+pub struct HttpDiscovery {
     arguments: Arguments,
     url: Result<Uri, ArgumentError>,
     client: HttpClient,
 }
 
 /// The `discovery.http` component.
-pub type Component = PollingDiscovery<Http>;
+pub type Component = PollingDiscovery<HttpDiscovery>;
 
-impl TargetSource for Http {
+impl TargetSource for HttpDiscovery {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_http_failures";
 
@@ -146,7 +146,7 @@ impl TargetSource for Http {
         } else {
             self.arguments.url.clone()
         };
-        let source = Source {
+        let source = SourceLabel {
             label: "__meta_url",
             value: &label,
         };
@@ -175,7 +175,7 @@ mod tests {
             let text = format!("url = {url:?}");
             let said = common::testing::warnings::<Arguments>(&text);
             assert!(said[0].contains(why), "{said:?}");
-            let server = Http::new(common::testing::decode(&text).unwrap()).unwrap();
+            let server = HttpDiscovery::new(common::testing::decode(&text).unwrap()).unwrap();
             assert!(server.url.unwrap_err().contains(why));
         }
     }

@@ -14,7 +14,7 @@ use serde_json::Value;
 ///
 /// # Errors
 /// Fails if the request fails or the response is not JSON.
-pub(super) async fn ask(client: &HttpClient, url: &Uri) -> Result<Value, ComponentError> {
+pub(super) async fn fetch(client: &HttpClient, url: &Uri) -> Result<Value, ComponentError> {
     let json = HeaderValue::from_static("application/json");
     let headers = HeaderMap::from_iter([(header::ACCEPT, json)]);
     let answer = client.get_whole(url, &headers, Duration::MAX, SOURCE_BYTES_MAX);
@@ -74,12 +74,12 @@ pub(super) fn joined(values: &Value, separator: &str) -> String {
 
 /// Builds a target's labels, which share a prefix.
 #[derive(Clone, Debug)]
-pub(super) struct Labels {
+pub(super) struct PrefixedLabels {
     beginning: &'static str,
     all: Vec<(String, String)>,
 }
 
-impl Labels {
+impl PrefixedLabels {
     pub(super) fn new(beginning: &'static str) -> Self {
         let all = Vec::new();
         Self { beginning, all }

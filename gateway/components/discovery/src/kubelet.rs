@@ -12,14 +12,14 @@ use std::time::Duration;
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    kubernetes::{pod::Pod, pod_object::PodObject, watch::Cacheable},
+    kubernetes::{pod::CachedPod, pod_object::PodObject, watch::Cacheable},
 };
 use engine::{discovery::Target, graph::ComponentError};
 use http::Uri;
 use serde::Deserialize;
 
 use super::{
-    json::{ask, below},
+    json::{below, fetch},
     kubernetes::of_pod,
     source::{PollingDiscovery, TargetSource},
 };
@@ -58,21 +58,21 @@ impl Arguments {
 
 /// A kubelet client.
 #[derive(Debug)]
-pub struct Kubelet {
+pub struct KubeletDiscovery {
     arguments: Arguments,
     url: Uri,
     client: HttpClient,
 }
 
 /// The `discovery.kubelet` component.
-pub type Component = PollingDiscovery<Kubelet>;
+pub type Component = PollingDiscovery<KubeletDiscovery>;
 
 #[derive(Deserialize)]
-struct Pods {
+struct PodList {
     items: Option<Vec<PodObject>>,
 }
 
-impl TargetSource for Kubelet {
+impl TargetSource for KubeletDiscovery {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_kubelet_failures";
 
@@ -91,17 +91,18 @@ impl TargetSource for Kubelet {
     }
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
-        let found = ask(&self.client, &self.url).await?;
-        let found: Pods = serde_json::from_value(found).map_err(|error| {
+        let found = fetch(&self.client, &self.url).await?;
+        let found: PodList = serde_json::from_value(found).map_err(|error| {
             format!(
                 "response from {} is not a valid pod list: {error}",
                 self.url
             )
         })?;
         let wanted = &self.arguments.namespaces;
-        let is_wanted =
-            |pod: &Pod| wanted.is_empty() || wanted.iter().any(|wanted| **wanted == *pod.namespace);
-        let pods = found.items.into_iter().flatten().map(Pod::keep);
+        let is_wanted = |pod: &CachedPod| {
+            wanted.is_empty() || wanted.iter().any(|wanted| **wanted == *pod.namespace)
+        };
+        let pods = found.items.into_iter().flatten().map(CachedPod::keep);
         Ok(pods
             .filter(is_wanted)
             .flat_map(|pod| of_pod(&pod))

@@ -14,9 +14,9 @@
 //! }
 //! ```
 
+mod cluster_objects;
 mod role;
 mod search;
-mod world;
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use common::{
     ArgumentError,
     kubernetes::{
         ServerArguments,
-        watch::{Events, Selector},
+        watch::{WatchEventCounters, WatchSelector},
     },
     meters::counter,
 };
@@ -36,10 +36,10 @@ use prometheus_client::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Exports, finder::DiscoveryState};
+pub use cluster_objects::ClusterObjects;
 pub(super) use role::of_pod;
-pub use role::{LabelLookup, Role};
-pub use search::{Meters, Search};
-pub use world::ClusterObjects;
+pub use role::{DiscoveryRole, LabelLookup};
+pub use search::{KubernetesDiscovery, WatchMetrics};
 
 /// Maximum number of namespaces per component. Each needs one watch per object kind.
 const NAMESPACES_MAX: usize = 1_000;
@@ -52,12 +52,12 @@ pub struct Arguments {
     /// Type of object to discover: `node`, `pod`, `service`, `endpoints`, `endpointslice` or
     /// `ingress`.
     #[attr]
-    pub role: Role,
+    pub role: DiscoveryRole,
     #[squash]
     pub server: ServerArguments,
     /// Restricts discovery to some namespaces.
     #[block(default)]
-    pub namespaces: Namespaces,
+    pub namespaces: NamespacesBlock,
     /// Filters objects by label and field selectors. If a role has several blocks, the last one
     /// wins.
     #[block]
@@ -69,7 +69,7 @@ pub struct Arguments {
 
 /// The namespaces to watch. If none is listed, all are watched.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Namespaces {
+pub struct NamespacesBlock {
     /// Whether to include the namespace that Corten runs in.
     #[attr(default = false)]
     pub own_namespace: bool,
@@ -83,7 +83,7 @@ pub struct Namespaces {
 pub struct SelectorArguments {
     /// Role whose objects are filtered.
     #[attr]
-    pub role: Role,
+    pub role: DiscoveryRole,
     /// Label selector, such as `app=web,tier!=test`.
     #[attr(default)]
     pub label: String,
@@ -123,7 +123,11 @@ impl Arguments {
         let (role, attached) = (self.role.as_str(), &self.attach_metadata);
         let attached = [
             ("node", self.role.has_nodes(), attached.node),
-            ("namespace", self.role != Role::Node, attached.namespace),
+            (
+                "namespace",
+                self.role != DiscoveryRole::Node,
+                attached.namespace,
+            ),
         ];
         let idle = attached
             .into_iter()
@@ -140,7 +144,7 @@ impl Arguments {
                 "which is overridden by a later block; merge them"
             } else if self.watches_role(role) {
                 return None;
-            } else if role == Role::Node && self.role.has_nodes() {
+            } else if role == DiscoveryRole::Node && self.role.has_nodes() {
                 "which has no effect without attach_metadata { node = true }"
             } else {
                 "which has no effect: this component does not watch that role"
@@ -154,14 +158,15 @@ impl Arguments {
     }
 
     /// Whether objects of this kind are watched.
-    fn watches_role(&self, kind: Role) -> bool {
-        self.role.needs().contains(&kind) || (kind == Role::Node && self.attach_metadata.node)
+    fn watches_role(&self, kind: DiscoveryRole) -> bool {
+        self.role.needs().contains(&kind)
+            || (kind == DiscoveryRole::Node && self.attach_metadata.node)
     }
 
-    fn selector(&self, kind: Role) -> Selector {
+    fn selector(&self, kind: DiscoveryRole) -> WatchSelector {
         let mut selectors = self.selectors.iter().rev();
         let found = selectors.find(|selector| selector.role == kind);
-        found.map_or_else(Selector::default, |found| Selector {
+        found.map_or_else(WatchSelector::default, |found| WatchSelector {
             label: found.label.clone(),
             field: found.field.clone(),
         })
@@ -171,7 +176,7 @@ impl Arguments {
 /// The `discovery.kubernetes` component.
 #[derive(Debug)]
 pub struct Component {
-    search: Search,
+    search: KubernetesDiscovery,
     finder: DiscoveryState,
     failures: Counter,
     ctx: ComponentContext,
@@ -183,7 +188,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
-            search: Search::new(arguments)?,
+            search: KubernetesDiscovery::new(arguments)?,
             failures: counter(
                 &ctx,
                 "prometheus_sd_kubernetes_failures",
@@ -200,7 +205,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let events = |kind| self.events(kind);
-        let meters = Meters {
+        let meters = WatchMetrics {
             failures: self.failures.clone(),
             events: &events,
         };
@@ -213,7 +218,7 @@ impl graph::Component for Component {
 
 impl Component {
     /// Returns the event counters for a kind of object.
-    fn events(&self, kind: Role) -> Events {
+    fn events(&self, kind: DiscoveryRole) -> WatchEventCounters {
         let family: Family<EventLabels, Counter> = self.ctx.services().metrics().family(
             "prometheus_sd_kubernetes_events",
             "Kubernetes objects added, updated and deleted",
@@ -226,7 +231,7 @@ impl Component {
             };
             family.get_or_create(&labels).clone()
         };
-        Events {
+        WatchEventCounters {
             added: counter("add"),
             updated: counter("update"),
             deleted: counter("delete"),

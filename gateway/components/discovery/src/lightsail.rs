@@ -19,15 +19,15 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::{Value, json};
 
 use super::{
-    aws::{Account, Aws, Service, Session},
-    json::{Labels, joined, list, text},
+    aws::{AwsAccount, AwsClient, AwsService, AwsSession},
+    json::{PrefixedLabels, joined, list, text},
     source::{PollingDiscovery, TargetSource},
 };
 
 /// The header that names the API action.
 const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 
-const LIGHTSAIL: Service = Service {
+const LIGHTSAIL: AwsService = AwsService {
     name: "LIGHTSAIL",
     host: "lightsail",
 };
@@ -36,22 +36,22 @@ const LIGHTSAIL: Service = Service {
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
     #[squash]
-    pub account: Account,
+    pub account: AwsAccount,
 }
 
 /// A Lightsail client for one region.
 #[derive(Debug)]
-pub struct Lightsail(Aws);
+pub struct LightsailDiscovery(AwsClient);
 
 /// The `discovery.lightsail` component.
-pub type Component = PollingDiscovery<Lightsail>;
+pub type Component = PollingDiscovery<LightsailDiscovery>;
 
-impl TargetSource for Lightsail {
+impl TargetSource for LightsailDiscovery {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_lightsail_failures";
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
-        Aws::new(arguments.account, LIGHTSAIL).map(Self)
+        AwsClient::new(arguments.account, LIGHTSAIL).map(Self)
     }
 
     fn refresh_interval(&self) -> Duration {
@@ -65,15 +65,15 @@ impl TargetSource for Lightsail {
     }
 }
 
-impl Lightsail {
-    async fn instances(&self, session: &Session) -> Result<Vec<Target>, ComponentError> {
+impl LightsailDiscovery {
+    async fn instances(&self, session: &AwsSession) -> Result<Vec<Target>, ComponentError> {
         let mut targets = Vec::new();
         let mut question = json!({});
         while targets.len() <= TARGETS_MAX {
-            let page = self.ask(session, &question).await?;
+            let page = self.query(session, &question).await?;
             let instances = list(&page["instances"]).iter();
             targets.extend(instances.filter_map(|instance| {
-                let mut labels = Labels::new("__meta_lightsail_");
+                let mut labels = PrefixedLabels::new("__meta_lightsail_");
                 labels.set_text("region", session.region());
                 target(labels, instance, self.0.account.port)
             }));
@@ -85,11 +85,14 @@ impl Lightsail {
         Ok(targets)
     }
 
-    async fn ask(&self, session: &Session, question: &Value) -> Result<Value, ComponentError> {
+    async fn query(&self, session: &AwsSession, question: &Value) -> Result<Value, ComponentError> {
         let wanted = HeaderValue::from_static("Lightsail_20161128.GetInstances");
         let headers = HeaderMap::from_iter([(TARGET, wanted)]);
         let head = ("application/x-amz-json-1.1", headers);
-        let answer = self.0.ask(session, head, question.to_string()).await?;
+        let answer = self
+            .0
+            .send_signed(session, head, question.to_string())
+            .await?;
         let said = serde_json::from_slice::<Value>(answer.body());
         if !answer.status().is_success() {
             let error = said.unwrap_or_default();
@@ -107,7 +110,7 @@ impl Lightsail {
 }
 
 /// Converts an instance to a target. Returns `None` if it has no address.
-fn target(mut labels: Labels, instance: &Value, port: u16) -> Option<Target> {
+fn target(mut labels: PrefixedLabels, instance: &Value, port: u16) -> Option<Target> {
     let host = Some(text(&instance["privateIpAddress"])).filter(|address| !address.is_empty())?;
     for (name, value) in [
         (

@@ -23,7 +23,7 @@ use serde_json::Value;
 use syntax::Secret;
 
 use super::{
-    json::{Labels, below, list, read, text},
+    json::{PrefixedLabels, below, list, read, text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -86,15 +86,15 @@ impl Arguments {
 
 /// A Marathon client.
 #[derive(Debug)]
-pub struct Marathon {
+pub struct MarathonDiscovery {
     arguments: Arguments,
     servers: Vec<(Uri, HttpClient)>,
 }
 
 /// The `discovery.marathon` component.
-pub type Component = PollingDiscovery<Marathon>;
+pub type Component = PollingDiscovery<MarathonDiscovery>;
 
-impl TargetSource for Marathon {
+impl TargetSource for MarathonDiscovery {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_marathon_failures";
 
@@ -130,7 +130,7 @@ impl TargetSource for Marathon {
     }
 }
 
-impl Marathon {
+impl MarathonDiscovery {
     async fn authorization(&self) -> Result<HeaderMap, String> {
         let token = match self.arguments.auth_token_file.as_str() {
             "" => self.arguments.token().to_owned(),
@@ -191,7 +191,7 @@ fn ports(app: &Value, is_container_network: bool) -> (Vec<(u64, &Value)>, &'stat
 
 /// Returns one target per task and port.
 fn targets(app: &Value) -> Vec<Target> {
-    let mut common = Labels::new("__meta_marathon_");
+    let mut common = PrefixedLabels::new("__meta_marathon_");
     common.set("app", &app["id"]);
     common.set("image", &app["container"]["docker"]["image"]);
     common.set_each("app_label_", &app["labels"]);

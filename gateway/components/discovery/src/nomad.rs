@@ -17,7 +17,7 @@ use http::Uri;
 use serde_json::Value;
 
 use super::{
-    json::{Labels, ask, below, joined, list, text},
+    json::{PrefixedLabels, below, fetch, joined, list, text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -64,16 +64,16 @@ impl Arguments {
 
 /// A Nomad client.
 #[derive(Debug)]
-pub struct Nomad {
+pub struct NomadDiscovery {
     arguments: Arguments,
     url: Uri,
     client: HttpClient,
 }
 
 /// The `discovery.nomad` component.
-pub type Component = PollingDiscovery<Nomad>;
+pub type Component = PollingDiscovery<NomadDiscovery>;
 
-impl TargetSource for Nomad {
+impl TargetSource for NomadDiscovery {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_nomad_failures";
 
@@ -93,7 +93,9 @@ impl TargetSource for Nomad {
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let mut targets = Vec::new();
-        let found = self.ask("/v1/services", &self.arguments.namespace).await?;
+        let found = self
+            .query("/v1/services", &self.arguments.namespace)
+            .await?;
         for space in list(&found) {
             let namespace = text(&space["Namespace"]);
             for service in list(&space["Services"]) {
@@ -102,7 +104,9 @@ impl TargetSource for Nomad {
                     &name,
                     percent_encoding::NON_ALPHANUMERIC,
                 );
-                let instances = self.ask(&format!("/v1/service/{name}"), &namespace).await?;
+                let instances = self
+                    .query(&format!("/v1/service/{name}"), &namespace)
+                    .await?;
                 targets.extend(
                     list(&instances)
                         .iter()
@@ -114,8 +118,8 @@ impl TargetSource for Nomad {
     }
 }
 
-impl Nomad {
-    async fn ask(&self, path: &str, namespace: &str) -> Result<Value, ComponentError> {
+impl NomadDiscovery {
+    async fn query(&self, path: &str, namespace: &str) -> Result<Value, ComponentError> {
         let mut parameters = vec![
             ("namespace", namespace),
             ("region", &*self.arguments.region),
@@ -124,11 +128,11 @@ impl Nomad {
             parameters.push(("stale", ""));
         }
         let url = below(&self.url, path, &parameters)?;
-        ask(&self.client, &url).await
+        fetch(&self.client, &url).await
     }
 
     fn target(&self, instance: &Value) -> Target {
-        let mut labels = Labels::new("__meta_nomad_");
+        let mut labels = PrefixedLabels::new("__meta_nomad_");
         for (name, field) in [
             ("address", "Address"),
             ("dc", "Datacenter"),

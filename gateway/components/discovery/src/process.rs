@@ -94,12 +94,12 @@ impl Arguments {
 
 /// Lists the local processes.
 #[derive(Debug)]
-pub struct Processes(Arguments);
+pub struct ProcessDiscovery(Arguments);
 
 /// The `discovery.process` component.
-pub type Component = PollingDiscovery<Processes>;
+pub type Component = PollingDiscovery<ProcessDiscovery>;
 
-impl TargetSource for Processes {
+impl TargetSource for ProcessDiscovery {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_process_failures";
 

@@ -23,7 +23,7 @@ use http::{HeaderMap, HeaderValue, Uri, header};
 use serde_json::{Value, json};
 
 use super::{
-    json::{Labels, below, joined, list, read, text},
+    json::{PrefixedLabels, below, joined, list, read, text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -111,7 +111,7 @@ impl TargetSource for PuppetDb {
 
 impl PuppetDb {
     fn target(&self, resource: &Value) -> Target {
-        let mut labels = Labels::new("__meta_puppetdb_");
+        let mut labels = PrefixedLabels::new("__meta_puppetdb_");
         labels.set_text("query", &*self.arguments.query);
         for name in [
             "certname",
@@ -135,7 +135,7 @@ impl PuppetDb {
 }
 
 /// Adds parameters as labels, recursively. Empty ones are skipped.
-fn add(labels: &mut Labels, beginning: &str, parameters: &Value) {
+fn add(labels: &mut PrefixedLabels, beginning: &str, parameters: &Value) {
     for (name, value) in parameters.as_object().into_iter().flatten() {
         let name = format!("{beginning}{}", sanitize(name));
         let value = match value {

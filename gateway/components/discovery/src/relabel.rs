@@ -20,7 +20,7 @@ use common::blocks::rule::{self, RuleBlock};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
-    relabel::{Rules, Scratch},
+    relabel::{RelabelRules, RelabelScratch},
 };
 use protos::prometheus::LabelSet;
 
@@ -43,7 +43,7 @@ pub struct Exports {
     output: Vec<Target>,
     /// The rules, for use in other components.
     #[attr]
-    rules: Rules,
+    rules: RelabelRules,
 }
 
 /// The `discovery.relabel` component. It does its work when it is built, because new targets
@@ -51,7 +51,7 @@ pub struct Exports {
 #[derive(Debug)]
 pub struct Component {
     output: Vec<Target>,
-    rules: Rules,
+    rules: RelabelRules,
 }
 
 impl graph::Component for Component {
@@ -60,10 +60,10 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let rules = rule::compile(&arguments.rules)?;
-        let memory = ctx.reload_state::<Mutex<Cache>>();
+        let memory = ctx.reload_state::<Mutex<TargetRelabelCache>>();
         let mut memory = memory.lock().unwrap_or_else(PoisonError::into_inner);
         if memory.rules != arguments.rules {
-            *memory = Cache {
+            *memory = TargetRelabelCache {
                 rules: arguments.rules,
                 known: HashMap::new(),
             };
@@ -84,7 +84,7 @@ impl graph::Component for Component {
 
 /// Caches results across rebuilds, because most targets do not change.
 #[derive(Debug, Default)]
-struct Cache {
+struct TargetRelabelCache {
     rules: Vec<RuleBlock>,
     known: CachedResults,
 }
@@ -93,12 +93,12 @@ struct Cache {
 type CachedResults = HashMap<usize, (Target, Option<Target>)>;
 
 /// Relabels the targets and returns those that are kept.
-fn apply(rules: &Rules, targets: &[Target], known: &mut CachedResults) -> Vec<Target> {
+fn apply(rules: &RelabelRules, targets: &[Target], known: &mut CachedResults) -> Vec<Target> {
     if rules.is_empty() {
         return targets.to_vec();
     }
     let mut set = LabelSet::new();
-    let mut scratch = Scratch::default();
+    let mut scratch = RelabelScratch::default();
     let mut make = |target: &Target| {
         target.fill(&mut set);
         let stays = rules.apply(&mut set, &mut scratch);
@@ -119,7 +119,7 @@ fn apply(rules: &Rules, targets: &[Target], known: &mut CachedResults) -> Vec<Ta
 
 #[cfg(test)]
 mod tests {
-    use engine::relabel::{Action, Rule, Settings};
+    use engine::relabel::{RelabelAction, RelabelRule, RuleSettings};
 
     use super::*;
 
@@ -127,18 +127,18 @@ mod tests {
     fn targets_are_relabeled_and_dropped() {
         let target =
             |address: &str, app: &str| Target::new([("__address__", address), ("app", app)]);
-        let rules = Rules::new([
-            Rule::new(Settings {
-                action: Action::Keep,
+        let rules = RelabelRules::new([
+            RelabelRule::new(RuleSettings {
+                action: RelabelAction::Keep,
                 source_labels: vec!["app".to_owned()],
                 regex: "shop".to_owned(),
-                ..Settings::default()
+                ..RuleSettings::default()
             })
             .unwrap(),
-            Rule::new(Settings {
+            RelabelRule::new(RuleSettings {
                 target_label: "cluster".to_owned(),
                 replacement: "eu".to_owned(),
-                ..Settings::default()
+                ..RuleSettings::default()
             })
             .unwrap(),
         ]);
@@ -155,6 +155,9 @@ mod tests {
         );
         assert_eq!((again.len(), again[0].place()), (1, first[0].place()));
         assert_eq!(known.len(), 2);
-        assert_eq!(apply(&Rules::default(), &targets, &mut known), targets);
+        assert_eq!(
+            apply(&RelabelRules::default(), &targets, &mut known),
+            targets
+        );
     }
 }

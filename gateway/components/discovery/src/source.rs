@@ -46,7 +46,7 @@ pub trait TargetSource: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     /// See [`TargetSource::targets`]. Also fails on a timeout.
-    fn ask(&self) -> impl Future<Output = Result<Vec<Target>, ComponentError>> + Send {
+    fn list_targets(&self) -> impl Future<Output = Result<Vec<Target>, ComponentError>> + Send {
         let limit = self.refresh_interval().max(REFRESH_TIMEOUT);
         let late = move |_| Err(format!("refresh timed out after {limit:?}").into());
         async move {
@@ -88,8 +88,8 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
 
 impl<S: TargetSource> PollingDiscovery<S> {
     async fn refresh(&self) {
-        match self.source.ask().await {
-            Ok(targets) => self.finder.take(targets, None),
+        match self.source.list_targets().await {
+            Ok(targets) => self.finder.update(targets, None),
             Err(error) => {
                 self.failures.inc();
                 self.finder.failed(error.to_string());

@@ -46,7 +46,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    fn show(&self, batch: &Batch) -> Result<Staged, Refusal> {
+    fn print(&self, batch: &Batch) -> Result<Staged, Refusal> {
         let loki = batch.payload.loki()?;
         for stream in loki.streams() {
             for entry in &stream.entries {
@@ -77,6 +77,6 @@ impl Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move { self.show(&batch) })
+        Box::pin(async move { self.print(&batch) })
     }
 }

@@ -20,7 +20,7 @@ use common::enrich::TargetMatcher;
 use engine::{
     batch::{Batch, Consumer, Effects, Labels, Loki, Payload, Refusal, Stream},
     discovery::Target,
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
 };
 
 use super::{LogsReceiver, ReceiverExports, fanout};
@@ -47,7 +47,7 @@ pub struct Arguments {
 }
 
 /// The `loki.enrich` component.
-pub type Component = Processing<LogEnricher>;
+pub type Component = ProcessorComponent<LogEnricher>;
 
 /// Looks up targets by the match label.
 pub struct LogEnricher {

@@ -67,14 +67,14 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use limit::BlockingLimit;
-use line::Line;
+use line::PipelineLine;
 use tokio_util::sync::CancellationToken;
 
 use super::{LogsReceiver, ReceiverExports, fanout};
 use metrics::CustomMetrics;
 use pending_blocks::PendingBlocks;
-use stage::{PipelinePass, Stage, StageBuilder};
-use worker::Worker;
+use stage::{PipelinePass, PipelineStage, StageBuilder};
+use worker::TenantWorker;
 
 /// Arguments of `loki.process`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -186,7 +186,7 @@ pub enum StageBlock {
 }
 
 impl StageBlock {
-    fn build(&self, builder: &mut StageBuilder) -> Result<Box<dyn Stage>, ComponentError> {
+    fn build(&self, builder: &mut StageBuilder) -> Result<Box<dyn PipelineStage>, ComponentError> {
         Ok(match self {
             Self::Cri(stage) => Box::new(stage.build(builder)),
             Self::Decolorize(stage) => Box::new(stage.clone()),
@@ -260,15 +260,15 @@ impl JoinScope {
 }
 
 /// A sequence of stages.
-struct Pipeline(Vec<Box<dyn Stage>>);
+struct StagePipeline(Vec<Box<dyn PipelineStage>>);
 
-impl Pipeline {
+impl StagePipeline {
     fn new(blocks: &[StageBlock], builder: &mut StageBuilder) -> Result<Self, ComponentError> {
         let stages = blocks.iter().map(|block| block.build(builder));
         stages.collect::<Result<_, _>>().map(Self)
     }
 
-    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
+    fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let stages = self.0.iter();
         stages.fold(lines, |lines, stage| stage.run(lines, pass))
     }
@@ -277,7 +277,7 @@ impl Pipeline {
 /// The `loki.process` component.
 pub struct Component {
     ctx: ComponentContext,
-    pipeline: Pipeline,
+    pipeline: StagePipeline,
     joining: JoinScope,
     /// Queued lines that may be joined with later ones.
     backlog: Backlog,
@@ -296,7 +296,7 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let mut builder = StageBuilder::new(&ctx);
         Ok(Self {
-            pipeline: Pipeline::new(&arguments.stages, &mut builder)?,
+            pipeline: StagePipeline::new(&arguments.stages, &mut builder)?,
             joining: JoinScope::of(&arguments.stages, &mut true),
             backlog: Backlog::new(ctx.clone()),
             blocking_limits: builder.blocking_limits,
@@ -319,7 +319,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.custom.keep(&self.metrics);
-        let work = |key, queue| Worker::new(self.clone(), key, queue).run(stop.clone());
+        let work = |key, queue| TenantWorker::new(self.clone(), key, queue).run(stop.clone());
         Ok(self.backlog.run(stop.clone(), work).await?)
     }
 }
@@ -377,7 +377,7 @@ impl Consumer for Component {
                 let (sets, mut pending_blocks) = (Rc::default(), PendingBlocks::default());
                 let mut lines = Vec::new();
                 for stream in loki.streams() {
-                    lines.extend(Line::of(stream, &sets, lines.len()));
+                    lines.extend(PipelineLine::of(stream, &sets, lines.len()));
                 }
                 let mut pass = PipelinePass::new(&mut pending_blocks, sets);
                 let changed = run(&self.pipeline, lines, &mut pass);
@@ -397,7 +397,7 @@ impl Consumer for Component {
 }
 
 /// Runs `lines` through the pipeline and groups the result by stream.
-fn run(pipeline: &Pipeline, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Loki {
+fn run(pipeline: &StagePipeline, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Loki {
     let lines = pipeline.run(lines, pass).into_iter();
     Loki::gather(lines.map(|line| (line.labels, line.entry)))
 }

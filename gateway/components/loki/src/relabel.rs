@@ -26,8 +26,8 @@ use common::{
 };
 use engine::{
     batch::{Batch, Consumer, Effects, Loki, Payload, Refusal, Stream},
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
-    relabel::Rules,
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    relabel::RelabelRules,
 };
 use prometheus_client::metrics::counter::Counter;
 
@@ -53,11 +53,11 @@ pub struct Exports {
     receiver: LogsReceiver,
     /// The relabeling rules, for use in other components.
     #[attr]
-    rules: Rules,
+    rules: RelabelRules,
 }
 
 /// The `loki.relabel` component.
-pub type Component = Processing<LogRelabeler>;
+pub type Component = ProcessorComponent<LogRelabeler>;
 
 /// The relabeling rules and their metrics.
 pub struct LogRelabeler {

@@ -25,10 +25,10 @@ mod rules;
 use std::{sync::Arc, time::Duration};
 
 use common::{ArgumentError, meters::counter};
-use detector::{Detector, Finding};
+use detector::{SecretDetector, SecretFinding};
 use engine::{
     batch::{Batch, Consumer, Effects, Entry, Loki, Payload, Refusal, Stream, offload},
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
 };
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -90,14 +90,14 @@ impl Arguments {
 }
 
 /// The `loki.secretfilter` component.
-pub type Component = Processing<Redactor>;
+pub type Component = ProcessorComponent<SecretRedactor>;
 
 /// Runs the filter, on a blocking thread for large batches.
-pub struct Redactor {
-    filter: Arc<Filter>,
+pub struct SecretRedactor {
+    filter: Arc<SecretFilter>,
 }
 
-impl Processor for Redactor {
+impl Processor for SecretRedactor {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
@@ -113,8 +113,8 @@ impl Processor for Redactor {
             path => file::read(path).map_err(|why| format!("gitleaks_config: {why}"))?,
         };
         let metric = |name, help| counter(ctx, name, help);
-        let filter = Filter {
-            detector: Detector::new(rules)?,
+        let filter = SecretFilter {
+            detector: SecretDetector::new(rules)?,
             redacted: metric(
                 "loki_secretfilter_secrets_redacted",
                 "Total number of secrets redacted",
@@ -171,11 +171,11 @@ impl Processor for Redactor {
 }
 
 /// The detector, its settings and its metrics.
-struct Filter {
+struct SecretFilter {
     arguments: Arguments,
-    detector: Detector,
+    detector: SecretDetector,
     redacted: Counter,
-    by_category: Family<Category, Counter>,
+    by_category: Family<RedactionLabels, Counter>,
     component_id: String,
     bypassed: Counter,
     timed_out: Counter,
@@ -183,13 +183,13 @@ struct Filter {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Category {
+struct RedactionLabels {
     component_id: String,
     rule: String,
     origin: String,
 }
 
-impl Filter {
+impl SecretFilter {
     fn apply(&self, loki: &Loki) -> (Loki, Effects) {
         let mut effects = Effects::default();
         let mut streams = Vec::with_capacity(loki.streams().len());
@@ -200,10 +200,12 @@ impl Filter {
             let mut entries = Vec::with_capacity(stream.entries.len());
             for entry in &stream.entries {
                 let (entry, is_late) = self.line(entry, origin, &mut effects);
-                match is_late {
-                    true if self.arguments.drop_on_timeout => effects.add(&self.dropped, 1),
-                    true if self.arguments.label_timed_out => late.push(entry),
-                    _ => entries.push(entry),
+                if is_late && self.arguments.drop_on_timeout {
+                    effects.add(&self.dropped, 1);
+                } else if is_late && self.arguments.label_timed_out {
+                    late.push(entry);
+                } else {
+                    entries.push(entry);
                 }
             }
             let labels = stream.labels.clone();
@@ -234,7 +236,7 @@ impl Filter {
         let mut entry = entry.clone();
         for finding in findings {
             entry.line = entry.line.replace(&finding.secret, &self.mark(&finding));
-            let category = Category {
+            let category = RedactionLabels {
                 component_id: self.component_id.clone(),
                 rule: finding.rule,
                 origin: origin.to_owned(),
@@ -246,7 +248,7 @@ impl Filter {
     }
 
     /// Returns the replacement for a secret.
-    fn mark(&self, Finding { rule, secret }: &Finding) -> String {
+    fn mark(&self, SecretFinding { rule, secret }: &SecretFinding) -> String {
         if !self.arguments.redact_with.is_empty() {
             let digest = Sha1::digest(secret.as_bytes());
             let digest: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -282,7 +284,7 @@ mod tests {
         let arguments = decode::<Arguments>(&format!("forward_to = []\n{arguments}")).unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         let ctx = ComponentContext::alone("loki.secretfilter.x", services);
-        let component = Redactor::new(arguments, &ctx).unwrap();
+        let component = SecretRedactor::new(arguments, &ctx).unwrap();
         let entry = Entry {
             line: line.to_owned(),
             ..Entry::default()

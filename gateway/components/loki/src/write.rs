@@ -25,8 +25,8 @@ mod metrics;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use backend::Backend;
-use encode::Encoder;
+use backend::LokiBackend;
+use encode::PushEncoder;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Loki, QueueKey, Refusal, Signal, Staged, Tenant},
     delivery::{Family, QueueName, Sender, admit},
@@ -68,7 +68,7 @@ impl graph::Component for Component {
         let pauses = Arc::default();
         for (number, endpoint) in arguments.endpoints.iter().enumerate() {
             let metrics = WriteMetrics::new(&ctx, &endpoint.push.host());
-            let backend = Backend::new(endpoint, metrics.clone())?;
+            let backend = LokiBackend::new(endpoint, metrics.clone())?;
             admit(&ctx, &backend)?;
             let settings = endpoint.settings();
             let sender = Sender::of(
@@ -150,12 +150,12 @@ impl Consumer for Component {
 /// The requests for a batch, by tenant, and the streams that cannot be sent.
 struct EncodedBatch {
     requests: Vec<(Tenant, bytes::Bytes, u64)>,
-    rejected: Vec<Rejected>,
+    rejected: Vec<RejectedStream>,
 }
 
 /// A stream that cannot be sent.
 #[derive(Debug, PartialEq, Eq)]
-struct Rejected {
+struct RejectedStream {
     tenant: Tenant,
     reason: &'static str,
     message: String,
@@ -166,7 +166,7 @@ struct Rejected {
 impl Component {
     /// Encodes streams for an endpoint with this default tenant.
     fn make(&self, loki: &Loki, fallback: &Tenant, bytes_max: usize) -> EncodedBatch {
-        let mut encoder = Encoder::new(&self.external_labels, self.max_streams, bytes_max);
+        let mut encoder = PushEncoder::new(&self.external_labels, self.max_streams, bytes_max);
         for stream in loki.streams() {
             encoder.add(stream, fallback);
         }
@@ -184,7 +184,7 @@ impl EndpointSender {
             staged.merge(self.sender.stage_body(key, body.clone(), *items).await?);
         }
         for rejected in &made.rejected {
-            let Rejected {
+            let RejectedStream {
                 tenant,
                 reason,
                 entries,

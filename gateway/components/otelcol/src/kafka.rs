@@ -4,11 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use common::{
     ArgumentError,
-    kafka::{Access, with_password},
-    sigv4::Signer,
+    kafka::{KafkaConnectionConfig, with_password},
+    sigv4::Sigv4Signer,
 };
 use engine::graph::ComponentError;
-use kafka::sasl::{Sasl, Tokens};
+use kafka::sasl::{SaslMechanism, TokenProvider};
 use syntax::Secret;
 
 use super::exporter::blocks::ClientTlsBlock;
@@ -16,13 +16,13 @@ use super::exporter::blocks::ClientTlsBlock;
 /// Authentication with the brokers.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Authentication {
+pub struct AuthenticationBlock {
     /// Kerberos authentication. Not supported.
     #[block]
-    pub kerberos: Option<Kerberos>,
+    pub kerberos: Option<KerberosBlock>,
     /// Username and password authentication. Equivalent to `sasl` with the `PLAIN` mechanism.
     #[block]
-    pub plaintext: Option<Plaintext>,
+    pub plaintext: Option<PlaintextBlock>,
     /// SASL authentication.
     #[block]
     pub sasl: Option<SaslBlock>,
@@ -33,7 +33,7 @@ pub struct Authentication {
 
 /// A username and password.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Plaintext {
+pub struct PlaintextBlock {
     /// The password.
     #[attr]
     password: Secret,
@@ -44,7 +44,7 @@ pub struct Plaintext {
 
 /// Kerberos authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Kerberos {
+pub struct KerberosBlock {
     /// Path of the Kerberos configuration file.
     #[attr(file, default)]
     config_file: String,
@@ -105,7 +105,7 @@ pub struct AwsMsk {
 
 /// How cluster metadata is fetched.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Metadata {
+pub struct MetadataBlock {
     /// Whether to fetch metadata for all topics.
     #[attr(
         default = true,
@@ -137,7 +137,7 @@ pub struct MetadataRetry {
     pub max_retries: i64,
 }
 
-impl Authentication {
+impl AuthenticationBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.kerberos.is_some() {
             let why = "is not supported; use sasl with \"SCRAM-SHA-512\", or client certificates";
@@ -155,8 +155,8 @@ impl Authentication {
         }
     }
 
-    fn sasl(&self) -> Result<Option<Sasl>, ComponentError> {
-        if let Some(Plaintext { username, password }) = &self.plaintext {
+    fn sasl(&self) -> Result<Option<SaslMechanism>, ComponentError> {
+        if let Some(PlaintextBlock { username, password }) = &self.plaintext {
             return Ok(with_password("PLAIN", username, password.expose()).map(Some)?);
         }
         self.sasl.as_ref().map(SaslBlock::sasl).transpose()
@@ -177,7 +177,7 @@ impl SaslBlock {
         }
     }
 
-    fn sasl(&self) -> Result<Sasl, ComponentError> {
+    fn sasl(&self) -> Result<SaslMechanism, ComponentError> {
         let Some(AwsMsk { region }) = self.aws_msk.as_ref().filter(|_| self.mechanism == AWS)
         else {
             return Ok(with_password(
@@ -186,12 +186,12 @@ impl SaslBlock {
                 self.password.expose(),
             )?);
         };
-        let signer = Arc::new(Signer::of(region, "kafka-cluster", None)?);
+        let signer = Arc::new(Sigv4Signer::of(region, "kafka-cluster", None)?);
         let url = format!("https://kafka.{region}.amazonaws.com/?Action=kafka-cluster%3AConnect");
         let url: http::Uri = url
             .parse()
             .map_err(|_| format!("{region:?} is not a valid AWS region"))?;
-        Ok(Sasl::Token(Tokens::new(move |_| {
+        Ok(SaslMechanism::Token(TokenProvider::new(move |_| {
             let (signer, url) = (signer.clone(), url.clone());
             Box::pin(async move { Ok(signer.token(&url).await?) })
         })))
@@ -205,17 +205,17 @@ impl SaslBlock {
 pub(super) fn access(
     brokers: &[String],
     client_id: &str,
-    authentication: &Authentication,
+    authentication: &AuthenticationBlock,
     tls: Option<&ClientTlsBlock>,
     idle_timeout: Duration,
-) -> Result<Access, ComponentError> {
+) -> Result<KafkaConnectionConfig, ComponentError> {
     let tls = tls.or(authentication.tls.as_ref());
     let tls = tls.filter(|tls| !tls.insecure);
     let tls = tls.map(|tls| Ok::<_, ComponentError>((tls.client(&[])?, tls.server_name())));
-    Ok(Access {
+    Ok(KafkaConnectionConfig {
         tls: tls.transpose()?,
         sasl: authentication.sasl()?,
         idle_timeout,
-        ..Access::new(brokers, client_id)
+        ..KafkaConnectionConfig::new(brokers, client_id)
     })
 }

@@ -19,7 +19,7 @@ pub mod table;
 pub use common::{handler, tls::ServerTlsBlock};
 pub use debug_metrics::DebugMetrics;
 pub use engine::graph::ConsumerHandle;
-pub use handler::{ClientAuth, Handler, ServerAuth};
-pub use output::Output;
+pub use handler::{AuthHandler, ClientAuth, ServerAuth};
+pub use output::OutputBlock;
 
-use common::failures;
+use common::rate_limited_log;

@@ -8,7 +8,7 @@ use protos::Signal;
 
 /// Where to send telemetry. A receiver rejects a signal that has no consumer.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Output {
+pub struct OutputBlock {
     /// Consumers to send logs to.
     #[attr(default)]
     pub logs: Vec<ConsumerHandle>,
@@ -20,13 +20,13 @@ pub struct Output {
     pub traces: Vec<ConsumerHandle>,
 }
 
-impl Output {
+impl OutputBlock {
     /// Builds the component's fanout for each signal.
-    pub fn outputs(&self, ctx: &ComponentContext) -> Outputs {
+    pub fn outputs(&self, ctx: &ComponentContext) -> SignalRouter {
         let fanout = |handles: &[ConsumerHandle]| {
             Fanout::new(handles.iter().map(|handle| handle.0.clone())).of(ctx)
         };
-        Outputs {
+        SignalRouter {
             logs: fanout(&self.logs),
             metrics: fanout(&self.metrics),
             traces: fanout(&self.traces),
@@ -36,13 +36,13 @@ impl Output {
 
 /// A consumer that routes each batch by its signal.
 #[derive(Clone, Debug, Default)]
-pub struct Outputs {
+pub struct SignalRouter {
     logs: Fanout,
     metrics: Fanout,
     traces: Fanout,
 }
 
-impl Outputs {
+impl SignalRouter {
     /// The consumers of one signal.
     pub fn of(&self, signal: Signal) -> &Fanout {
         match signal {
@@ -53,7 +53,7 @@ impl Outputs {
     }
 }
 
-impl Consumer for Outputs {
+impl Consumer for SignalRouter {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         match batch.payload.otlp().map(Otlp::signal) {
             Ok(signal) => self.of(signal).consume(batch),

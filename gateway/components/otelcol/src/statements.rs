@@ -2,13 +2,13 @@
 //! or conditions.
 
 use engine::{batch::Context, relabel::search};
-use ottl::{Client, EvalError, Level, RegexError, StatementError};
+use ottl::{ClientInfo, ContextLevel, EvalError, RegexError, StatementError};
 use protos::Signal;
 use regex::Regex;
 use syntax::decode::Invalid;
 use tokio::time::Instant;
 
-use super::{failures::RateLimitedLog, handler::attribute_key};
+use super::{handler::attribute_key, rate_limited_log::RateLimitedLog};
 
 /// What to do when a statement or condition fails.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub(super) enum StatementContext {
     Log,
 }
 
-impl From<StatementContext> for Level {
+impl From<StatementContext> for ContextLevel {
     fn from(context: StatementContext) -> Self {
         match context {
             StatementContext::Resource => Self::Resource,
@@ -110,10 +110,10 @@ pub(super) fn sentence(wrong: &[StatementError]) -> String {
 }
 
 /// Returns the client information that statements can read.
-pub(super) fn client(context: &Context) -> Client {
-    let mut client = Client {
+pub(super) fn client(context: &Context) -> ClientInfo {
+    let mut client = ClientInfo {
         address: context.client,
-        ..Client::default()
+        ..ClientInfo::default()
     };
     let prefix = attribute_key("");
     for (name, value) in context.metadata.iter() {
@@ -132,7 +132,7 @@ pub(super) fn client(context: &Context) -> Client {
 }
 
 /// Counts a failed statement or condition and logs it, rate-limited.
-pub(super) fn note(
+pub(super) fn report_failures(
     failures: &RateLimitedLog,
     component: &str,
     statement: &str,

@@ -13,11 +13,11 @@
 
 use std::sync::Arc;
 
-use common::blocks::server_tls::Tls;
+use common::blocks::server_tls::AdminTlsBlock;
 use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{
-        gate::{Hold, Lock},
+        admin_auth::{AdminAuthHandle, AdminCredentials},
         tls::ServerTls,
     },
 };
@@ -29,26 +29,26 @@ use tokio_util::sync::CancellationToken;
 pub struct Arguments {
     /// Configures authentication for the admin server.
     #[block]
-    auth: Option<Auth>,
+    auth: Option<AdminAuthBlock>,
     /// Configures TLS. Changes apply only to new connections.
     #[block]
-    tls: Option<Tls>,
+    tls: Option<AdminTlsBlock>,
 }
 
 /// Configures authentication for the admin server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Auth {
+pub struct AdminAuthBlock {
     /// Requires HTTP basic authentication. Without this block, no authentication is required.
     #[block]
-    basic: Option<Basic>,
+    basic: Option<BasicAuthBlock>,
     /// Selects the paths that require authentication. Without this block, all paths do.
     #[block]
-    filter: Option<Filter>,
+    filter: Option<AuthFilterBlock>,
 }
 
 /// The credentials for basic authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Basic {
+pub struct BasicAuthBlock {
     /// Username that clients must send.
     #[attr]
     username: String,
@@ -59,7 +59,7 @@ pub struct Basic {
 
 /// Selects the paths that require authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Filter {
+pub struct AuthFilterBlock {
     /// Path prefixes to match.
     #[attr(default)]
     paths: Vec<String>,
@@ -75,9 +75,9 @@ pub struct Exports {}
 /// Applies the settings while it runs.
 #[derive(Debug)]
 pub struct Component {
-    hold: Hold,
+    hold: AdminAuthHandle,
     tls: Option<Arc<ServerTls>>,
-    lock: Option<Arc<Lock>>,
+    lock: Option<Arc<AdminCredentials>>,
 }
 
 impl graph::Component for Component {
@@ -85,12 +85,16 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let tls = arguments.tls.as_ref().map(Tls::server).transpose();
+        let tls = arguments
+            .tls
+            .as_ref()
+            .map(AdminTlsBlock::server)
+            .transpose();
         let tls = tls.context("tls")?;
         Ok(Self {
             hold: ctx.services().gate().hold(),
             tls: tls.map(Arc::new),
-            lock: arguments.auth.and_then(Auth::lock).map(Arc::new),
+            lock: arguments.auth.and_then(AdminAuthBlock::lock).map(Arc::new),
         })
     }
 
@@ -107,9 +111,9 @@ impl graph::Component for Component {
     }
 }
 
-impl Auth {
-    fn lock(self) -> Option<Lock> {
-        let Basic { username, password } = self.basic?;
+impl AdminAuthBlock {
+    fn lock(self) -> Option<AdminCredentials> {
+        let BasicAuthBlock { username, password } = self.basic?;
         let (paths, covers_paths) = match self.filter {
             Some(filter) => (filter.paths, filter.authenticate_matching_paths),
             None => (Vec::new(), false),
@@ -120,7 +124,12 @@ impl Auth {
                  authentication; set paths or authenticate_matching_paths = false"
             );
         }
-        Some(Lock::new(&username, password.expose(), paths, covers_paths))
+        Some(AdminCredentials::new(
+            &username,
+            password.expose(),
+            paths,
+            covers_paths,
+        ))
     }
 }
 

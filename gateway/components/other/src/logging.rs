@@ -14,11 +14,11 @@ use common::receivers::loki::{LogsReceiver, fanout};
 use engine::{
     batch::{Entry, Labels, Loki, Payload, Stream},
     graph::{self, ComponentContext, ComponentError},
-    telemetry::{Format, Level, LogSettings, OwnLine, SERVICE_NAME, WantedLines},
+    telemetry::{InternalLogLine, LogFormat, LogLevel, LogSettings, LogSubscription, SERVICE_NAME},
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::own::Own;
+use crate::self_telemetry::SelfTelemetryForwarder;
 
 /// Maximum number of lines per forwarded batch.
 const LINES_AT_ONCE: usize = 512;
@@ -31,21 +31,21 @@ const LABEL: &str = "component";
 pub struct Arguments {
     /// The minimum level to log.
     #[attr(default = "info")]
-    level: Level,
+    level: LogLevel,
     /// The log line format.
     #[attr(default = "logfmt")]
-    format: Format,
+    format: LogFormat,
     /// The primary log destination. Only `stderr` is supported; `windows_event_log` is not, because
     /// Corten does not run on Windows.
     #[attr(default = "stderr")]
-    destination: Destination,
+    destination: LogDestination,
     /// Receivers that also get the log lines, as a stream with the label `component="corten"`.
     #[attr(default)]
     write_to: Vec<LogsReceiver>,
 }
 
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq)]
-enum Destination {
+enum LogDestination {
     #[keyword("stderr")]
     StandardError,
 }
@@ -59,7 +59,7 @@ pub struct Exports {}
 pub struct Component {
     settings: LogSettings,
     ctx: ComponentContext,
-    own: Own,
+    own: SelfTelemetryForwarder,
 }
 
 impl graph::Component for Component {
@@ -70,12 +70,12 @@ impl graph::Component for Component {
         let Arguments {
             level,
             format,
-            destination: Destination::StandardError,
+            destination: LogDestination::StandardError,
             write_to,
         } = arguments;
         Ok(Self {
             settings: LogSettings { level, format },
-            own: Own::new(&ctx, fanout(&write_to).of(&ctx)),
+            own: SelfTelemetryForwarder::new(&ctx, fanout(&write_to).of(&ctx)),
             ctx,
         })
     }
@@ -99,7 +99,7 @@ impl graph::Component for Component {
 
 impl Component {
     /// Forwards lines until stopped, then flushes the remaining ones.
-    async fn forward(&self, wanted: &WantedLines, stop: &CancellationToken) {
+    async fn forward(&self, wanted: &LogSubscription, stop: &CancellationToken) {
         loop {
             let lines = tokio::select! {
                 biased;
@@ -120,8 +120,8 @@ impl Component {
 
     async fn forward_once(
         &self,
-        wanted: &WantedLines,
-        lines: Vec<OwnLine>,
+        wanted: &LogSubscription,
+        lines: Vec<InternalLogLine>,
         stop: &CancellationToken,
     ) {
         let count = lines.len();
@@ -131,8 +131,8 @@ impl Component {
     }
 }
 
-fn payload(lines: Vec<OwnLine>) -> Payload {
-    let entry = |line: OwnLine| Entry {
+fn payload(lines: Vec<InternalLogLine>) -> Payload {
+    let entry = |line: InternalLogLine| Entry {
         timestamp_nanoseconds: line.time_nanoseconds,
         line: line.text,
         metadata: Vec::new(),

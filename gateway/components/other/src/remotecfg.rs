@@ -13,9 +13,9 @@
 
 mod api;
 mod cache;
-mod follower;
 pub mod messages;
-mod meters;
+mod metrics;
+mod poller;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -30,10 +30,10 @@ use engine::{
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    api::Api,
-    cache::{Cache, identifier},
-    follower::{Follower, Identity},
-    meters::Meters,
+    api::RemoteConfigClient,
+    cache::{ConfigCache, identifier},
+    metrics::RemoteConfigMetrics,
+    poller::{CollectorIdentity, ConfigPoller},
 };
 
 /// Minimum poll interval, as in Alloy.
@@ -159,7 +159,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    fn follower(&self, beside: Arc<RemoteGraphHandle>) -> Result<Follower, String> {
+    fn follower(&self, beside: Arc<RemoteGraphHandle>) -> Result<ConfigPoller, String> {
         let Arguments {
             id,
             name,
@@ -176,7 +176,7 @@ impl Component {
             Some(id) => id.to_owned(),
         };
         let attributes = self.arguments.all_attributes();
-        let identity = Identity {
+        let identity = CollectorIdentity {
             id,
             name: name.clone(),
             attributes,
@@ -184,12 +184,12 @@ impl Component {
         };
         // The version is excluded so that the cached configuration survives upgrades.
         let properties = format!("{url}\n{}\n{:?}", identity.id, self.arguments.attributes);
-        Ok(Follower::new(
-            Api::new(self.client.clone(), url),
+        Ok(ConfigPoller::new(
+            RemoteConfigClient::new(self.client.clone(), url),
             identity,
-            Cache::new(storage, &properties),
+            ConfigCache::new(storage, &properties),
             beside,
-            Meters::new(services.metrics()),
+            RemoteConfigMetrics::new(services.metrics()),
         ))
     }
 }

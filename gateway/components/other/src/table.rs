@@ -34,10 +34,10 @@ pub static TABLE: &[Definition] = &[
     block::<tracing::Component>("tracing"),
 ];
 
-const fn fetching<C: graph::Fetch>(name: &'static str) -> Definition {
+const fn fetching<C: graph::FetchExports>(name: &'static str) -> Definition {
     Definition::fetching::<C>(name, Stability::GenerallyAvailable)
 }
 
-const fn import<C: graph::Import>(name: &'static str) -> Definition {
+const fn import<C: graph::ModuleSource>(name: &'static str) -> Definition {
     Definition::import::<C>(name, Stability::GenerallyAvailable)
 }

@@ -29,7 +29,7 @@ use protos::{
 };
 use tokio_util::sync::CancellationToken;
 
-use self::endpoint::Endpoint;
+use self::endpoint::SpanEndpoint;
 pub use self::jaeger::JaegerRemote;
 use engine::{
     batch::{Otlp, Payload},
@@ -37,7 +37,7 @@ use engine::{
     telemetry::{Sampling, is_sampled, resource},
 };
 
-use crate::own::Own;
+use crate::self_telemetry::SelfTelemetryForwarder;
 
 /// Maximum number of spans per forwarded batch.
 const SPANS_AT_ONCE: usize = 2048;
@@ -62,12 +62,12 @@ pub struct Arguments {
     write_to: Vec<ConsumerHandle>,
     /// A sampler to use instead of `sampling_fraction`.
     #[block]
-    sampler: Option<Sampler>,
+    sampler: Option<SamplerBlock>,
 }
 
 /// Decides which traces are sampled.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Sampler {
+pub struct SamplerBlock {
     /// Fetches sampling strategies from a Jaeger remote sampling server.
     #[block]
     jaeger_remote: Option<JaegerRemote>,
@@ -82,8 +82,8 @@ pub struct Exports {}
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
-    own: Own,
-    endpoint: Option<Endpoint>,
+    own: SelfTelemetryForwarder,
+    endpoint: Option<SpanEndpoint>,
 }
 
 impl graph::Component for Component {
@@ -96,8 +96,8 @@ impl graph::Component for Component {
             remote.uri()?;
         }
         Ok(Self {
-            own: Own::new(&ctx, Fanout::new(ports).of(&ctx)),
-            endpoint: Endpoint::from_environment()?,
+            own: SelfTelemetryForwarder::new(&ctx, Fanout::new(ports).of(&ctx)),
+            endpoint: SpanEndpoint::from_environment()?,
             arguments,
             ctx,
         })

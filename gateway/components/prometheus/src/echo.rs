@@ -19,13 +19,13 @@ use super::{MetricsReceiver, ReceiverExports};
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
     /// Output format: `text` or `openmetrics`.
-    #[attr(default = Format::Text)]
-    format: Format,
+    #[attr(default = OutputFormat::Text)]
+    format: OutputFormat,
 }
 
 /// Output format.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum OutputFormat {
     /// The Prometheus text format, with timestamps in milliseconds.
     #[keyword("text")]
     Text,
@@ -37,7 +37,7 @@ pub enum Format {
 /// The `prometheus.echo` component.
 #[derive(Debug)]
 pub struct Component {
-    format: Format,
+    format: OutputFormat,
     ctx: ComponentContext,
 }
 
@@ -106,7 +106,7 @@ pub(super) fn describe(body: &[u8]) -> String {
     let mut text = String::new();
     let mut all = series(body);
     for series in all.by_ref().take(DESCRIBED_SERIES_MAX) {
-        line(&mut text, series, Format::Text);
+        line(&mut text, series, OutputFormat::Text);
     }
     match all.count() {
         0 => {}
@@ -139,23 +139,23 @@ pub fn samples(body: &[u8]) -> Vec<(String, i64)> {
 }
 
 /// Formats the samples of a request, one per line.
-fn render(body: &[u8], format: Format) -> String {
+fn render(body: &[u8], format: OutputFormat) -> String {
     let mut text = String::new();
     for series in series(body) {
         line(&mut text, series, format);
     }
-    if format == Format::OpenMetrics {
+    if format == OutputFormat::OpenMetrics {
         text.push_str("# EOF\n");
     }
     text
 }
 
-fn line(out: &mut String, series: SeriesView<'_>, format: Format) {
+fn line(out: &mut String, series: SeriesView<'_>, format: OutputFormat) {
     let mut name = String::new();
     write_labels(&mut name, series.labels());
     let time = |milliseconds: i64| match format {
-        Format::Text => milliseconds.to_string(),
-        Format::OpenMetrics => (milliseconds as f64 / 1000.0).to_string(),
+        OutputFormat::Text => milliseconds.to_string(),
+        OutputFormat::OpenMetrics => (milliseconds as f64 / 1000.0).to_string(),
     };
     let mut exemplars = series.exemplars();
     // Writing to a String cannot fail.
@@ -166,7 +166,7 @@ fn line(out: &mut String, series: SeriesView<'_>, format: Format) {
             number(sample.value),
             time(sample.timestamp)
         );
-        if let (Format::OpenMetrics, Some(exemplar)) = (format, exemplars.next()) {
+        if let (OutputFormat::OpenMetrics, Some(exemplar)) = (format, exemplars.next()) {
             let mut labels = String::new();
             pairs(&mut labels, exemplar.labels());
             let (value, at) = (number(exemplar.value()), time(exemplar.timestamp()));
@@ -253,12 +253,12 @@ mod tests {
             .exemplar(&encode(&[("trace_id", "x")]), 0.5, 1000)
             .finish();
         let (body, _) = writer.take();
-        let text = render(&body, Format::Text);
+        let text = render(&body, OutputFormat::Text);
         assert_eq!(
             text,
             "up 1 1500\n{\"a.b\",\"c d\"=\"e\\\"\\\\\\n\"} +Inf 2000\n"
         );
-        let open = render(&body, Format::OpenMetrics);
+        let open = render(&body, OutputFormat::OpenMetrics);
         assert!(
             open.contains("up 1 1.5\n") && open.contains(" # {trace_id=\"x\"} 0.5 1\n"),
             "{open}"

@@ -20,7 +20,7 @@ use common::enrich::TargetMatcher;
 use engine::{
     batch::{Batch, Consumer, Effects, Payload, Prometheus, Refusal},
     discovery::Target,
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
 };
 use protos::prometheus::{Edit, LabelSet, Labels, edit};
 
@@ -85,7 +85,7 @@ impl Arguments {
 }
 
 /// The `prometheus.enrich` component.
-pub type Component = Processing<SeriesEnricher>;
+pub type Component = ProcessorComponent<SeriesEnricher>;
 
 /// Looks up the target of each series and copies its labels.
 pub struct SeriesEnricher {

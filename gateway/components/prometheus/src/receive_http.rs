@@ -29,9 +29,9 @@ use std::sync::Arc;
 use common::{
     ArgumentError,
     blocks::http_server::{GrpcServer, HttpServer},
-    entrance::PushIngest,
+    push_ingest::PushIngest,
     sharding::{Clustering, ShardRouter},
-    tenant::Tenant,
+    tenant::TenantBlock,
 };
 use engine::{
     batch::Signal,
@@ -39,7 +39,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
 };
 use protos::prometheus::Version;
-use service::Service;
+use service::RemoteWriteService;
 use sharding::SeriesShards;
 use tokio_util::sync::CancellationToken;
 
@@ -55,7 +55,7 @@ pub struct Arguments {
     /// Remote write protobuf messages to accept. Unlike Alloy, Corten accepts 2.0 by default,
     /// because Prometheus drops data that a receiver does not support.
     #[attr(default = ["prometheus.WriteRequest", "io.prometheus.write.v2.Request"])]
-    accepted_remote_write_protobuf_messages: Vec<Message>,
+    accepted_remote_write_protobuf_messages: Vec<ProtobufMessage>,
     /// Whether to forward the type, help text and unit that remote write 2.0 attaches to each
     /// series. Remote write 1.0 metadata is always forwarded.
     #[attr(default = false)]
@@ -80,12 +80,12 @@ pub struct Arguments {
     /// Selects the request header that holds the tenant ID. Without this block, data has no tenant.
     /// Corten extension.
     #[block]
-    tenant: Option<Tenant>,
+    tenant: Option<TenantBlock>,
 }
 
 /// A remote write protobuf message.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Message {
+pub enum ProtobufMessage {
     /// Remote write 1.0.
     #[keyword("prometheus.WriteRequest")]
     V1,
@@ -94,7 +94,7 @@ pub enum Message {
     V2,
 }
 
-impl Message {
+impl ProtobufMessage {
     pub(super) fn version(self) -> Version {
         match self {
             Self::V1 => Version::V1,
@@ -157,7 +157,7 @@ impl graph::Component for Component {
         });
         let _registration = router.as_ref().map(ShardRouter::register);
         let entrance = PushIngest::new(&self.ctx, Signal::Metrics, http, tenant, outputs)?;
-        let service = Service::new(&self.arguments, entrance, router, &self.ctx);
+        let service = RemoteWriteService::new(&self.arguments, entrance, router, &self.ctx);
         http.serve(&self.ctx, service, stop).await
     }
 }

@@ -35,8 +35,8 @@ use common::{
 };
 use engine::{
     batch::{Batch, Consumer, Effects, Payload, Prometheus, Refusal},
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
-    relabel::{Rules, Scratch},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    relabel::{RelabelRules, RelabelScratch},
 };
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use protos::prometheus::{Edit, LabelSet, Labels, edit};
@@ -89,20 +89,20 @@ pub struct Exports {
     receiver: MetricsReceiver,
     /// The configured rules, for use in other components.
     #[attr]
-    rules: Rules,
+    rules: RelabelRules,
 }
 
 /// The `prometheus.relabel` component.
-pub type Component = Processing<Relabel>;
+pub type Component = ProcessorComponent<SeriesRelabeler>;
 
 /// Applies relabel rules and caches the results.
-pub struct Relabel {
-    rules: Rules,
-    state: Mutex<State>,
-    counters: Counters,
+pub struct SeriesRelabeler {
+    rules: RelabelRules,
+    state: Mutex<RelabelState>,
+    counters: RelabelCounters,
 }
 
-impl Processor for Relabel {
+impl Processor for SeriesRelabeler {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -114,17 +114,17 @@ impl Processor for Relabel {
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let bound = match arguments.max_cache_size {
-            0 => Bound::Idle(arguments.cache_ttl),
-            size => Bound::Results(usize::try_from(size).unwrap_or(usize::MAX)),
+            0 => EvictionPolicy::Idle(arguments.cache_ttl),
+            size => EvictionPolicy::Results(usize::try_from(size).unwrap_or(usize::MAX)),
         };
         Ok(Self {
             rules: rule::compile(&arguments.rules)?,
-            state: Mutex::new(State {
-                cache: Cache::new(bound),
+            state: Mutex::new(RelabelState {
+                cache: RelabelCache::new(bound),
                 set: LabelSet::new(),
-                scratch: Scratch::default(),
+                scratch: RelabelScratch::default(),
             }),
-            counters: Counters::new(ctx),
+            counters: RelabelCounters::new(ctx),
         })
     }
 
@@ -149,14 +149,14 @@ impl Processor for Relabel {
 }
 
 #[derive(Debug)]
-struct State {
-    cache: Cache,
+struct RelabelState {
+    cache: RelabelCache,
     set: LabelSet,
-    scratch: Scratch,
+    scratch: RelabelScratch,
 }
 
 #[derive(Debug)]
-struct Counters {
+struct RelabelCounters {
     hits: Counter,
     misses: Counter,
     expired: Counter,
@@ -166,7 +166,7 @@ struct Counters {
     forwarded: Counter,
 }
 
-impl Counters {
+impl RelabelCounters {
     fn new(ctx: &ComponentContext) -> Self {
         let counter = |name, help| meters::counter(ctx, name, help);
         Self {
@@ -200,7 +200,7 @@ impl Counters {
     }
 }
 
-impl Relabel {
+impl SeriesRelabeler {
     /// Applies the rules to all series of a request.
     fn edit(&self, series: &Prometheus) -> Prometheus {
         if self.rules.is_empty() {
@@ -240,7 +240,12 @@ impl Relabel {
 }
 
 /// Applies the rules to one label set. A series without labels is dropped.
-fn apply(rules: &Rules, labels: Labels<'_>, set: &mut LabelSet, scratch: &mut Scratch) -> Edit {
+fn apply(
+    rules: &RelabelRules,
+    labels: Labels<'_>,
+    set: &mut LabelSet,
+    scratch: &mut RelabelScratch,
+) -> Edit {
     set.clear();
     for (name, value) in labels.iter() {
         set.push(name, value);
@@ -259,7 +264,7 @@ fn apply(rules: &Rules, labels: Labels<'_>, set: &mut LabelSet, scratch: &mut Sc
 
 /// Eviction policy of the cache.
 #[derive(Clone, Copy, Debug)]
-enum Bound {
+enum EvictionPolicy {
     /// Maximum number of entries per generation.
     Results(usize),
     /// Lifetime of a generation.
@@ -268,15 +273,15 @@ enum Bound {
 
 /// Relabel results, keyed by encoded labels.
 #[derive(Debug)]
-struct Cache {
-    bound: Bound,
+struct RelabelCache {
+    bound: EvictionPolicy,
     fresh: HashMap<Box<[u8]>, Edit>,
     old: HashMap<Box<[u8]>, Edit>,
     rotated: Instant,
 }
 
-impl Cache {
-    fn new(bound: Bound) -> Self {
+impl RelabelCache {
+    fn new(bound: EvictionPolicy) -> Self {
         Self {
             bound,
             fresh: HashMap::new(),
@@ -303,7 +308,7 @@ impl Cache {
     }
 
     fn insert_boxed(&mut self, labels: Box<[u8]>, edit: Edit) {
-        if let Bound::Results(most) = self.bound
+        if let EvictionPolicy::Results(most) = self.bound
             && self.fresh.len() >= most.max(1)
         {
             self.old = std::mem::take(&mut self.fresh);
@@ -314,7 +319,7 @@ impl Cache {
     /// Evicts the old generation if its TTL has passed. Returns the number of evicted entries.
     fn rotate(&mut self, now: Instant) -> u64 {
         match self.bound {
-            Bound::Idle(time) if now.duration_since(self.rotated) >= time => {
+            EvictionPolicy::Idle(time) if now.duration_since(self.rotated) >= time => {
                 let fresh = std::mem::take(&mut self.fresh);
                 self.rotated = now;
                 std::mem::replace(&mut self.old, fresh).len() as u64
@@ -334,7 +339,7 @@ mod tests {
 
     #[test]
     fn cache_keeps_used_entries_and_stays_bounded() {
-        let mut cache = Cache::new(Bound::Results(100));
+        let mut cache = RelabelCache::new(EvictionPolicy::Results(100));
         cache.insert(b"kept", Edit::Drop);
         for number in 0..1000 {
             cache.insert(&label(number), Edit::Keep);
@@ -347,7 +352,7 @@ mod tests {
 
     #[test]
     fn working_set_within_limit_always_hits() {
-        let mut cache = Cache::new(Bound::Results(100));
+        let mut cache = RelabelCache::new(EvictionPolicy::Results(100));
         for number in 0..100 {
             cache.insert(&label(number), Edit::Keep);
         }
@@ -360,7 +365,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn idle_entries_expire() {
-        let mut cache = Cache::new(Bound::Idle(Duration::from_secs(60)));
+        let mut cache = RelabelCache::new(EvictionPolicy::Idle(Duration::from_secs(60)));
         for _ in 0..3 {
             cache.insert(b"idle", Edit::Keep);
             cache.insert(b"busy", Edit::Keep);

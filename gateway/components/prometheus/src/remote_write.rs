@@ -27,7 +27,7 @@ mod outgoing;
 
 use std::{sync::Arc, time::Duration};
 
-use backend::Backend;
+use backend::RemoteWriteBackend;
 use backlog_rules::{APPLIED_RULES, BacklogRules};
 use engine::{
     batch::{
@@ -45,7 +45,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{MetricsReceiver, ReceiverExports};
 
-pub use arguments::{Arguments, Endpoint as EndpointBlock, MetadataConfig, QueueConfig, Wal};
+pub use arguments::{Arguments, EndpointBlock, MetadataConfig, QueueConfig, WalBlock};
 
 /// How often the queue metrics are updated.
 const METRICS_INTERVAL: Duration = Duration::from_secs(5);
@@ -55,17 +55,17 @@ pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
     input: InputMetrics,
-    routes: Vec<Route>,
+    routes: Vec<EndpointGroup>,
 }
 
 /// Endpoints that get identical requests.
-struct Route {
+struct EndpointGroup {
     outgoing: Arc<SeriesEncoder>,
-    endpoints: Vec<Endpoint>,
+    endpoints: Vec<EndpointQueue>,
 }
 
 /// An endpoint with its queue.
-struct Endpoint {
+struct EndpointQueue {
     sender: Sender,
     meters: EndpointMetrics,
     /// Lists its relabelling rules, for the records that it queues.
@@ -77,7 +77,7 @@ impl graph::Component for Component {
     type Exports = ReceiverExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let mut routes: Vec<Route> = Vec::new();
+        let mut routes: Vec<EndpointGroup> = Vec::new();
         let keys = arguments.keys();
         let known = keys.iter().zip(&arguments.endpoints);
         let known = known.map(|(key, endpoint)| delivery::Endpoint {
@@ -90,13 +90,14 @@ impl graph::Component for Component {
         for (number, (endpoint, key)) in arguments.endpoints.iter().zip(&keys).enumerate() {
             let options = EncodingOptions::new(&arguments, endpoint)?;
             let queue = QueueName::Endpoint(queues.clone(), number);
-            let built = Endpoint::new(&arguments, (endpoint, key), queue, &ctx)?.sharing(&pauses);
+            let built =
+                EndpointQueue::new(&arguments, (endpoint, key), queue, &ctx)?.sharing(&pauses);
             match routes
                 .iter_mut()
                 .find(|route| route.outgoing.is_for(&options))
             {
                 Some(route) => route.endpoints.push(built),
-                None => routes.push(Route {
+                None => routes.push(EndpointGroup {
                     outgoing: Arc::new(SeriesEncoder::new(options)),
                     endpoints: vec![built],
                 }),
@@ -132,15 +133,15 @@ impl graph::Component for Component {
         };
         tokio::select! {
             ended = deliver => ended,
-            () = self.look() => Ok(()),
+            () = self.update_metrics() => Ok(()),
         }
     }
 }
 
-impl Endpoint {
+impl EndpointQueue {
     fn new(
         arguments: &Arguments,
-        (endpoint, key): (&arguments::Endpoint, &str),
+        (endpoint, key): (&arguments::EndpointBlock, &str),
         queue: QueueName,
         ctx: &ComponentContext,
     ) -> Result<Self, ComponentError> {
@@ -164,7 +165,7 @@ impl Endpoint {
         };
         let rules = BacklogRules::new(&endpoint.write_relabel_configs)?;
         let applied_rules = rules.applied();
-        let backend = Arc::new(Backend::new(endpoint, rules, meters.clone())?);
+        let backend = Arc::new(RemoteWriteBackend::new(endpoint, rules, meters.clone())?);
         admit(ctx, &*backend)?;
         Ok(Self {
             sender: Sender::of(Family::Prometheus, queue, ctx.clone(), settings, backend),
@@ -182,12 +183,12 @@ impl Endpoint {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.stage_batch(batch))
     }
 }
 
 impl Component {
-    async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn stage_batch(&self, batch: Batch) -> Result<Staged, Refusal> {
         let received = batch.payload.prometheus()?.clone();
         let (latest, made) = self.make(&received).await?;
         let mut staged = Staged::nothing();
@@ -229,12 +230,12 @@ impl Component {
             .collect();
         let work = move || {
             let made = outgoing.iter().map(|outgoing| outgoing.make(&received));
-            (input.look(received.body()), made.collect())
+            (input.observe(received.body()), made.collect())
         };
         offload(bytes, work).await.map_err(not_ready)
     }
 
-    fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
+    fn endpoints(&self) -> impl Iterator<Item = &EndpointQueue> {
         self.routes.iter().flat_map(|route| &route.endpoints)
     }
 
@@ -247,7 +248,7 @@ impl Component {
     }
 
     /// Updates the queue metrics periodically.
-    async fn look(&self) {
+    async fn update_metrics(&self) {
         let mut timer = tokio::time::interval(METRICS_INTERVAL);
         loop {
             timer.tick().await;
@@ -258,7 +259,7 @@ impl Component {
                 let own = queues.iter().filter(|queue| {
                     QueueKey::parse(&queue.name).is_some_and(|(owner, _)| *owner == *name)
                 });
-                endpoint.meters.look(own);
+                endpoint.meters.observe(own);
             }
         }
     }

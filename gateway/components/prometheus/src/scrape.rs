@@ -42,16 +42,16 @@ use common::{
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError, Health},
-    relabel::Rules,
+    relabel::RelabelRules,
 };
 use failures::FailureLog;
 use syntax::{ByteSize, Object};
 use tokio_util::sync::CancellationToken;
 
 use crate::MetricsReceiver;
-pub(super) use job::{Job, Kept};
-use limits::{Limits, Validation};
-pub(super) use protocol::Protocol;
+pub(super) use job::{JobContext, ReloadState};
+use limits::{NameValidation, ScrapeLimits};
+pub(super) use protocol::ScrapeProtocol;
 pub(super) use target::one as resolve_one;
 
 /// Arguments of `prometheus.scrape`.
@@ -117,8 +117,8 @@ pub struct Arguments {
     #[attr(default)]
     pub(super) metric_name_escaping_scheme: String,
     /// Validation scheme for metric and label names: `legacy` or `utf8`.
-    #[attr(default = Validation::Legacy)]
-    pub(super) metric_name_validation_scheme: Validation,
+    #[attr(default = NameValidation::Legacy)]
+    pub(super) metric_name_validation_scheme: NameValidation,
     /// HTTP path to scrape.
     #[attr(default = "/metrics")]
     pub(super) metrics_path: String,
@@ -148,8 +148,8 @@ pub struct Arguments {
     pub(super) scrape_failure_log_file: String,
     /// Format to assume if a response has a missing or unknown `Content-Type`. If set to `""`, such
     /// a scrape fails.
-    #[attr(default = Protocol::Text0)]
-    pub(super) scrape_fallback_protocol: Protocol,
+    #[attr(default = ScrapeProtocol::Text0)]
+    pub(super) scrape_fallback_protocol: ScrapeProtocol,
     /// Interval between scrapes of a target.
     #[attr(default = "60s")]
     pub(super) scrape_interval: Duration,
@@ -158,7 +158,7 @@ pub struct Arguments {
     pub(super) scrape_native_histograms: bool,
     /// Formats to negotiate with targets, in order of preference.
     #[attr(default = ["OpenMetricsText1.0.0", "OpenMetricsText0.0.1", "PrometheusText1.0.0", "PrometheusText0.0.4"])]
-    pub(super) scrape_protocols: Vec<Protocol>,
+    pub(super) scrape_protocols: Vec<ScrapeProtocol>,
     /// Timeout for each scrape.
     #[attr(default = "10s")]
     pub(super) scrape_timeout: Duration,
@@ -196,7 +196,7 @@ impl Default for Arguments {
             label_name_length_limit: 0,
             label_value_length_limit: 0,
             metric_name_escaping_scheme: String::new(),
-            metric_name_validation_scheme: Validation::Legacy,
+            metric_name_validation_scheme: NameValidation::Legacy,
             metrics_path: "/metrics".to_owned(),
             native_histogram_bucket_limit: 0,
             native_histogram_min_bucket_factor: 0.0,
@@ -205,10 +205,10 @@ impl Default for Arguments {
             scheme: "http".to_owned(),
             scrape_classic_histograms: false,
             scrape_failure_log_file: String::new(),
-            scrape_fallback_protocol: Protocol::Text0,
+            scrape_fallback_protocol: ScrapeProtocol::Text0,
             scrape_interval: Duration::from_secs(60),
             scrape_native_histograms: false,
-            scrape_protocols: Protocol::DEFAULT.to_vec(),
+            scrape_protocols: ScrapeProtocol::DEFAULT.to_vec(),
             scrape_timeout: Duration::from_secs(10),
             start_timestamp_zero_ingestion: false,
             target_limit: 0,
@@ -235,7 +235,7 @@ impl Arguments {
                 "must be \"http\" or \"https\"",
             ));
         }
-        if self.enable_protobuf_negotiation && self.scrape_protocols != Protocol::DEFAULT {
+        if self.enable_protobuf_negotiation && self.scrape_protocols != ScrapeProtocol::DEFAULT {
             let why = "and scrape_protocols are mutually exclusive; use scrape_protocols";
             return Err(ArgumentError::new("enable_protobuf_negotiation", why));
         }
@@ -245,7 +245,7 @@ impl Arguments {
 
     fn check_protocols(&self) -> Result<(), ArgumentError> {
         let protocols = &self.scrape_protocols;
-        if protocols.contains(&Protocol::Unset) {
+        if protocols.contains(&ScrapeProtocol::Unset) {
             let why = "must not contain an empty string";
             return Err(ArgumentError::new("scrape_protocols", why));
         }
@@ -255,7 +255,7 @@ impl Arguments {
             let why = format!("contains {:?} twice", protocols[twice].as_str());
             return Err(ArgumentError::new("scrape_protocols", why));
         }
-        if self.wants_native() && !self.protocols().contains(&Protocol::Proto) {
+        if self.wants_native() && !self.protocols().contains(&ScrapeProtocol::Proto) {
             let why = "must include PrometheusProto to scrape native histograms";
             return Err(ArgumentError::new("scrape_protocols", why));
         }
@@ -265,8 +265,10 @@ impl Arguments {
     fn check_escaping(&self) -> Result<(), ArgumentError> {
         const ARGUMENT: &str = "metric_name_escaping_scheme";
         match (self.escaping(), self.metric_name_validation_scheme) {
-            ("underscores" | "dots" | "values", _) | ("allow-utf-8", Validation::Utf8) => Ok(()),
-            ("allow-utf-8", Validation::Legacy) => {
+            ("underscores" | "dots" | "values", _) | ("allow-utf-8", NameValidation::Utf8) => {
+                Ok(())
+            }
+            ("allow-utf-8", NameValidation::Legacy) => {
                 let why =
                     "is \"allow-utf-8\", which needs metric_name_validation_scheme = \"utf8\"";
                 Err(ArgumentError::new(ARGUMENT, why))
@@ -283,8 +285,8 @@ impl Arguments {
             self.metric_name_escaping_scheme.as_str(),
             self.metric_name_validation_scheme,
         ) {
-            ("", Validation::Legacy) => "underscores",
-            ("", Validation::Utf8) => "allow-utf-8",
+            ("", NameValidation::Legacy) => "underscores",
+            ("", NameValidation::Utf8) => "allow-utf-8",
             (scheme, _) => scheme,
         }
     }
@@ -293,16 +295,16 @@ impl Arguments {
         self.scrape_native_histograms || self.enable_protobuf_negotiation
     }
 
-    fn protocols(&self) -> Vec<Protocol> {
-        if self.wants_native() && self.scrape_protocols == Protocol::DEFAULT {
-            Protocol::NATIVE.to_vec()
+    fn protocols(&self) -> Vec<ScrapeProtocol> {
+        if self.wants_native() && self.scrape_protocols == ScrapeProtocol::DEFAULT {
+            ScrapeProtocol::NATIVE.to_vec()
         } else {
             self.scrape_protocols.clone()
         }
     }
 
-    fn limits(&self) -> Limits {
-        Limits {
+    fn limits(&self) -> ScrapeLimits {
+        ScrapeLimits {
             samples: self.sample_limit,
             labels: self.label_limit,
             name_bytes: self.label_name_length_limit,
@@ -353,7 +355,7 @@ impl graph::Component for Component {
             "" => self.ctx.id(),
             name => name,
         };
-        self.statuses.show(job)
+        self.statuses.debug_info(job)
     }
 
     fn targets_down(&self) -> Option<graph::TargetsDown> {
@@ -361,10 +363,10 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let kept: Arc<Kept> = self.ctx.reload_state();
+        let kept: Arc<ReloadState> = self.ctx.reload_state();
         let failures = self.failure_log().await;
-        let (client, rules) = (self.client.clone(), Rules::default());
-        let job = Job::new(&self.arguments, client, rules, &self.ctx, &kept);
+        let (client, rules) = (self.client.clone(), RelabelRules::default());
+        let job = JobContext::new(&self.arguments, client, rules, &self.ctx, &kept);
         let mut job = job.with_failures(failures);
         schedule::report(&self.ctx, &self.faults);
         let (targets, limit) = (self.statuses.targets().len(), self.arguments.target_limit);
@@ -377,11 +379,11 @@ impl graph::Component for Component {
         let (job, clustering) = (Arc::new(job), self.arguments.clustering.as_ref());
         let (statuses, pool) = (self.statuses.clone(), kept.pool.clone());
         let _letterbox = clustering.filter(|it| it.enabled).map(|_| {
-            let letterbox = Arc::new(HandoffInbox(kept.letters.clone()));
+            let handoff_inbox = Arc::new(HandoffInbox(kept.letters.clone()));
             self.ctx
                 .services()
                 .tier()
-                .register_handler(self.ctx.id(), letterbox)
+                .register_handler(self.ctx.id(), handoff_inbox)
         });
         schedule::run(job, &self.ctx, statuses, pool, clustering, stop).await;
         Ok(())

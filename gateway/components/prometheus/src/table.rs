@@ -4,7 +4,7 @@ use engine::graph::{Definition, Stability, component};
 
 use crate::{
     echo, enrich,
-    exporter::{self, Exporter, MetricsSource},
+    exporter::{self, ExporterComponent, MetricsSource},
     operator, receive_http, relabel, remote_write, scrape,
 };
 
@@ -13,34 +13,34 @@ pub static TABLE: &[Definition] = &[
     component::<echo::Component>("prometheus.echo"),
     Definition::component::<enrich::Component>("prometheus.enrich", Stability::PublicPreview)
         .runs_in_tests(),
-    exporter::<exporter::apache::Server>("prometheus.exporter.apache"),
-    exporter::<exporter::blackbox::Blackbox>("prometheus.exporter.blackbox"),
-    exporter::<exporter::cadvisor::Cadvisor>("prometheus.exporter.cadvisor"),
-    exporter::<exporter::cloudwatch::Metrics>("prometheus.exporter.cloudwatch"),
-    exporter::<exporter::consul::Cluster>("prometheus.exporter.consul"),
-    exporter::<exporter::dnsmasq::Server>("prometheus.exporter.dnsmasq"),
-    exporter::<exporter::elasticsearch::Cluster>("prometheus.exporter.elasticsearch"),
-    exporter::<exporter::github::Repositories>("prometheus.exporter.github"),
-    exporter::<exporter::kafka::Server>("prometheus.exporter.kafka"),
-    exporter::<exporter::memcached::Server>("prometheus.exporter.memcached"),
-    exporter::<exporter::mongodb::Server>("prometheus.exporter.mongodb"),
-    exporter::<exporter::mssql::Server>("prometheus.exporter.mssql"),
+    exporter::<exporter::apache::ApacheSource>("prometheus.exporter.apache"),
+    exporter::<exporter::blackbox::BlackboxSource>("prometheus.exporter.blackbox"),
+    exporter::<exporter::cadvisor::CadvisorSource>("prometheus.exporter.cadvisor"),
+    exporter::<exporter::cloudwatch::CloudWatchSource>("prometheus.exporter.cloudwatch"),
+    exporter::<exporter::consul::ConsulSource>("prometheus.exporter.consul"),
+    exporter::<exporter::dnsmasq::DnsmasqSource>("prometheus.exporter.dnsmasq"),
+    exporter::<exporter::elasticsearch::ElasticsearchSource>("prometheus.exporter.elasticsearch"),
+    exporter::<exporter::github::GitHubSource>("prometheus.exporter.github"),
+    exporter::<exporter::kafka::KafkaSource>("prometheus.exporter.kafka"),
+    exporter::<exporter::memcached::MemcachedSource>("prometheus.exporter.memcached"),
+    exporter::<exporter::mongodb::MongoDbSource>("prometheus.exporter.mongodb"),
+    exporter::<exporter::mssql::SqlServerSource>("prometheus.exporter.mssql"),
     #[cfg(feature = "mysql")]
-    exporter::<exporter::mysql::Server>("prometheus.exporter.mysql"),
+    exporter::<exporter::mysql::MysqlSource>("prometheus.exporter.mysql"),
     #[cfg(feature = "oracledb")]
-    exporter::<exporter::oracledb::Databases>("prometheus.exporter.oracledb"),
+    exporter::<exporter::oracledb::OracleSource>("prometheus.exporter.oracledb"),
     #[cfg(feature = "postgres")]
-    exporter::<exporter::postgres::Servers>("prometheus.exporter.postgres"),
+    exporter::<exporter::postgres::PostgresSource>("prometheus.exporter.postgres"),
     exporter::<exporter::process::ProcessSource>("prometheus.exporter.process"),
-    exporter::<exporter::redis::Server>("prometheus.exporter.redis"),
+    exporter::<exporter::redis::RedisSource>("prometheus.exporter.redis"),
     component::<exporter::own::Component>("prometheus.exporter.self"),
-    exporter::<exporter::snmp::Network>("prometheus.exporter.snmp"),
-    exporter::<exporter::squid::Proxy>("prometheus.exporter.squid"),
+    exporter::<exporter::snmp::SnmpSource>("prometheus.exporter.snmp"),
+    exporter::<exporter::squid::SquidSource>("prometheus.exporter.squid"),
     Definition::component::<exporter::r#static::Component>(
         "prometheus.exporter.static",
         Stability::Experimental,
     ),
-    exporter::<exporter::statsd::Server>("prometheus.exporter.statsd"),
+    exporter::<exporter::statsd::StatsdServer>("prometheus.exporter.statsd"),
     exporter::<exporter::unix::HostSource>("prometheus.exporter.unix"),
     component::<operator::podmonitors::Component>("prometheus.operator.podmonitors"),
     component::<operator::probes::Component>("prometheus.operator.probes"),
@@ -57,5 +57,5 @@ pub static TABLE: &[Definition] = &[
 
 /// Defines an exporter component.
 const fn exporter<S: MetricsSource>(name: &'static str) -> Definition {
-    component::<Exporter<S>>(name)
+    component::<ExporterComponent<S>>(name)
 }

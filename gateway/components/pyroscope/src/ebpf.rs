@@ -18,8 +18,8 @@
 //! }
 //! ```
 
-pub mod own;
 mod profiles;
+pub mod self_profile;
 mod targets;
 
 use std::{
@@ -32,22 +32,22 @@ use bytes::Bytes;
 use common::{
     ArgumentError, clock,
     meters::{counter, gauge},
-    scrape::outlet::Outlet,
+    scrape::output::ScrapeOutput,
 };
 use engine::{
-    batch::{Batch, Codec, Content, Context, Payload, Profile, Pyroscope, offload},
+    batch::{Batch, Codec, Content, Context, Payload, Profile, PyroscopePayload, offload},
     discovery::Target,
     graph::{self, ComponentContext, ComponentError, Health},
 };
-use profiler::{Demangle, Profiler, Snapshot};
-use profiles::{Look, Made};
+use profiler::{DemangleMode, ProfileSnapshot, Profiler};
+use profiles::{EncodedProfile, RenderOptions};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
 };
 use protos::pprof::Times;
 use syntax::{Object, Value};
-use targets::Targets;
+use targets::TargetIndex;
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -272,14 +272,14 @@ impl Arguments {
         all.map(|(name, why)| (name, why.to_owned())).collect()
     }
 
-    fn look(&self) -> Look {
-        Look {
+    fn render_options(&self) -> RenderOptions {
+        RenderOptions {
             demangle: match self.demangle.as_str() {
-                "none" => Demangle::None,
-                "simplified" => Demangle::Simplified,
-                "templates" => Demangle::Templates,
+                "none" => DemangleMode::None,
+                "simplified" => DemangleMode::Simplified,
+                "templates" => DemangleMode::Templates,
                 // Alloy treats any other value as `full`.
-                _ => Demangle::Full,
+                _ => DemangleMode::Full,
             },
             with_names: self.debug_info.on_target_symbolization,
             with_addresses: self.reporter_unsymbolized_stubs,
@@ -299,16 +299,16 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    targets: Targets,
+    targets: TargetIndex,
     ctx: ComponentContext,
 }
 
 /// State kept across reloads, so that sampling continues when targets change.
 #[derive(Default)]
-struct Kept(Mutex<Option<Sampling>>);
+struct ReloadState(Mutex<Option<SamplingSession>>);
 
 /// A running sampling session.
-struct Sampling {
+struct SamplingSession {
     profiler: Profiler,
     rate: u32,
     with_threads: bool,
@@ -322,7 +322,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
-            targets: Targets::new(&arguments.targets, !arguments.targets_only),
+            targets: TargetIndex::new(&arguments.targets, !arguments.targets_only),
             arguments,
             ctx,
         })
@@ -352,15 +352,15 @@ impl graph::Component for Component {
                 "skipping {useless} targets that specify neither a process nor a container"
             );
         }
-        let meters = Meters::new(&self.ctx);
+        let meters = EbpfMetrics::new(&self.ctx);
         meters.targets.set(self.targets.labels().len() as i64);
-        let kept: Arc<Kept> = self.ctx.reload_state();
+        let kept: Arc<ReloadState> = self.ctx.reload_state();
         if self.targets.labels().is_empty() {
             kept.put(None);
             stop.cancelled().await;
             return Ok(());
         }
-        let outlet = Outlet::new(&self.ctx, fanout(&self.arguments.forward_to).of(&self.ctx));
+        let outlet = ScrapeOutput::new(&self.ctx, fanout(&self.arguments.forward_to).of(&self.ctx));
         // Forwarding has one interval to finish; further snapshots are dropped, not queued.
         let (sender, mut receiver) = mpsc::channel(1);
         let (this, token, dropped) = (self.clone(), stop.clone(), meters.dropped.clone());
@@ -380,8 +380,8 @@ impl Component {
     /// Reads samples until stopped. Runs on a dedicated thread.
     fn sample(
         &self,
-        kept: &Kept,
-        sender: &mpsc::Sender<(Snapshot, Times)>,
+        kept: &ReloadState,
+        sender: &mpsc::Sender<(ProfileSnapshot, Times)>,
         dropped: &Counter,
         stop: &CancellationToken,
     ) -> Result<(), String> {
@@ -392,7 +392,7 @@ impl Component {
             .filter(|left| left.rate == arguments.sample_rate && left.with_threads == with_threads);
         let mut sampling = match left {
             Some(left) => left,
-            None => Sampling {
+            None => SamplingSession {
                 profiler: Profiler::start(arguments.sample_rate, with_threads)
                     .map_err(|error| explain(&error))?,
                 rate: arguments.sample_rate,
@@ -426,10 +426,10 @@ impl Component {
 
     async fn forward(
         self: &Arc<Self>,
-        taken: Snapshot,
+        taken: ProfileSnapshot,
         times: Times,
-        outlet: &Outlet,
-        meters: &Meters,
+        outlet: &ScrapeOutput,
+        meters: &EbpfMetrics,
         stop: &CancellationToken,
     ) {
         meters.lost.inc_by(taken.lost);
@@ -437,8 +437,14 @@ impl Component {
         let this = self.clone();
         let period = Duration::from_secs(1) / self.arguments.sample_rate;
         let work = move || {
-            let made = profiles::make(&taken, &this.targets, this.arguments.look(), times, period);
-            let pack = |made: Made| {
+            let made = profiles::make(
+                &taken,
+                &this.targets,
+                this.arguments.render_options(),
+                times,
+                period,
+            );
+            let pack = |made: EncodedProfile| {
                 (
                     made.target,
                     made.samples,
@@ -467,7 +473,7 @@ impl Component {
         let count = profiles.len() as u64;
         let batch = Batch {
             context: Context::default(),
-            payload: Payload::Pyroscope(Pyroscope::new(profiles)),
+            payload: Payload::Pyroscope(PyroscopePayload::new(profiles)),
         };
         let patience = self.arguments.collect_interval;
         if let Err(refusal) = outlet.forward(&batch, length, patience, stop).await {
@@ -478,9 +484,9 @@ impl Component {
     }
 }
 
-impl Kept {
+impl ReloadState {
     /// Stores a session and returns the previous one.
-    fn put(&self, sampling: Option<Sampling>) -> Option<Sampling> {
+    fn put(&self, sampling: Option<SamplingSession>) -> Option<SamplingSession> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::replace(&mut *kept, sampling)
     }
@@ -499,7 +505,7 @@ fn explain(error: &Error) -> String {
 }
 
 /// Derives component health from a snapshot.
-fn health(taken: &Snapshot) -> Health {
+fn health(taken: &ProfileSnapshot) -> Health {
     if taken.outside > 0 && taken.profiles.is_empty() {
         Health::unhealthy(
             "the sampled processes are in another PID namespace: run in the host PID namespace \
@@ -518,7 +524,7 @@ struct ServiceLabels {
 }
 
 /// Alloy's metrics of this component, and one for samples.
-struct Meters {
+struct EbpfMetrics {
     component_id: String,
     targets: Gauge,
     failed: Counter,
@@ -529,7 +535,7 @@ struct Meters {
     samples: Family<ServiceLabels, Counter>,
 }
 
-impl Meters {
+impl EbpfMetrics {
     /// Registers the metrics and counts a new session.
     fn new(ctx: &ComponentContext) -> Self {
         let metrics = ctx.services().metrics();
@@ -588,8 +594,8 @@ mod tests {
 
     use super::*;
 
-    fn taken(outside: u64) -> Snapshot {
-        Snapshot {
+    fn taken(outside: u64) -> ProfileSnapshot {
+        ProfileSnapshot {
             frames: Vec::new(),
             profiles: Vec::new(),
             lost: 0,

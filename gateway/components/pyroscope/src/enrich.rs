@@ -18,9 +18,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use common::enrich::TargetMatcher;
 use engine::{
-    batch::{Batch, Consumer, Effects, Labels, Payload, Profile, Pyroscope, Refusal},
+    batch::{Batch, Consumer, Effects, Labels, Payload, Profile, PyroscopePayload, Refusal},
     discovery::Target,
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
 };
 
 use super::{ProfilesReceiver, ReceiverExports, fanout};
@@ -46,7 +46,7 @@ pub struct Arguments {
 }
 
 /// The `pyroscope.enrich` component.
-pub type Component = Processing<ProfileEnricher>;
+pub type Component = ProcessorComponent<ProfileEnricher>;
 
 /// The targets, by the label that profiles name them with.
 pub struct ProfileEnricher {
@@ -94,7 +94,7 @@ impl Processor for ProfileEnricher {
             labels: self.enriched(&profile.labels),
             content: profile.content.clone(),
         });
-        batch.payload = Payload::Pyroscope(Pyroscope::new(profiles.collect()));
+        batch.payload = Payload::Pyroscope(PyroscopePayload::new(profiles.collect()));
         Ok(())
     }
 }

@@ -40,14 +40,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{ArgumentError, meters::counter, scrape::outlet::Outlet};
+use common::{ArgumentError, meters::counter, scrape::output::ScrapeOutput};
 use engine::{
-    batch::{Batch, Codec, Content, Context, Labels, Payload, Profile, Pyroscope},
+    batch::{Batch, Codec, Content, Context, Labels, Payload, Profile, PyroscopePayload},
     discovery::Target,
     graph::{self, ComponentContext, ComponentError, Health},
 };
 use futures::future::join_all;
-use profiler::Profiler;
+use profiler::AsyncProfiler;
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -229,10 +229,10 @@ impl graph::Component for Component {
             stop.cancelled().await;
             return Ok(());
         };
-        let recorder = Recorder {
+        let recorder = JfrRecorder {
             profiler,
             config: &arguments.profiling_config,
-            outlet: Outlet::new(&self.ctx, fanout(&arguments.forward_to)),
+            outlet: ScrapeOutput::new(&self.ctx, fanout(&arguments.forward_to)),
             forwarded: counter(
                 &self.ctx,
                 "pyroscope_forwarded_entries",
@@ -252,10 +252,10 @@ impl graph::Component for Component {
 impl Component {
     /// Waits until async-profiler is installed. Only profiling waits, so the rest of the
     /// configuration works on hosts without it.
-    async fn profiler(&self, stop: &CancellationToken) -> Option<Profiler> {
+    async fn profiler(&self, stop: &CancellationToken) -> Option<AsyncProfiler> {
         let mut said = String::new();
         loop {
-            match Profiler::find(&self.arguments.dist) {
+            match AsyncProfiler::find(&self.arguments.dist) {
                 Ok(profiler) => {
                     self.ctx.report(Health::healthy("profiling processes"));
                     return Some(profiler);
@@ -275,15 +275,15 @@ impl Component {
 }
 
 /// Records processes.
-struct Recorder<'r> {
-    profiler: Profiler,
+struct JfrRecorder<'r> {
+    profiler: AsyncProfiler,
     config: &'r ProfilingConfig,
-    outlet: Outlet,
+    outlet: ScrapeOutput,
     forwarded: Counter,
     ctx: &'r ComponentContext,
 }
 
-impl Recorder<'_> {
+impl JfrRecorder<'_> {
     /// Records repeatedly until the process exits.
     async fn follow(&self, pid: u32, labels: Labels, stop: &CancellationToken) {
         let mut said = String::new();
@@ -334,7 +334,7 @@ impl Recorder<'_> {
         let length = profile.content.bytes().len() as u64;
         let batch = Batch {
             context: Context::default(),
-            payload: Payload::Pyroscope(Pyroscope::new(vec![profile])),
+            payload: Payload::Pyroscope(PyroscopePayload::new(vec![profile])),
         };
         // The next recording waits, because this one is not stored anywhere else.
         let taken = self.outlet.forward(&batch, length, interval, stop).await;

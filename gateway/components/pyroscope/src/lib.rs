@@ -18,10 +18,10 @@ pub use receiver::{ProfilesReceiver, ReceiverExports, fanout};
 
 use std::fmt::Write;
 
-use engine::batch::{Content, Pyroscope};
+use engine::batch::{Content, PyroscopePayload};
 
 /// Describes profiles for live debugging.
-pub fn describe(pyroscope: &Pyroscope) -> String {
+pub fn describe(pyroscope: &PyroscopePayload) -> String {
     let mut text = String::new();
     for profile in pyroscope.profiles() {
         let bytes = profile.content.bytes().len();

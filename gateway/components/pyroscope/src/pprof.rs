@@ -5,7 +5,7 @@ use std::io::Read;
 use bytes::Bytes;
 use engine::{
     batch::{Codec, MemoryBudget, Refusal},
-    net::share::Share,
+    net::reservation::RequestReservation,
 };
 use flate2::bufread::GzDecoder;
 
@@ -32,7 +32,7 @@ pub(super) struct ValidatedProfile {
     /// When it was taken, in nanoseconds since 1970; 0 if it does not say.
     pub(super) time: u64,
     /// The memory that it holds.
-    _share: Share,
+    _share: RequestReservation,
 }
 
 /// Decompresses and validates a profile.
@@ -45,8 +45,8 @@ pub(super) fn open(profile: &Bytes, memory: &MemoryBudget) -> Result<ValidatedPr
     } else {
         Codec::Identity
     };
-    let mut share = Share::new(memory.clone());
-    let plain = codec.inflate(profile, BYTES_MAX, &mut |bytes| share.take(bytes));
+    let mut share = RequestReservation::new(memory.clone());
+    let plain = codec.inflate(profile, BYTES_MAX, &mut |bytes| share.try_grow(bytes));
     let bytes = plain.map_err(|error| share.undo(&error))?.bytes;
     let time = protos::pprof::check(&bytes)
         .map_err(|malformed| Refusal::invalid("malformed", malformed.to_string()))?;

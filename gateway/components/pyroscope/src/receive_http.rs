@@ -34,15 +34,15 @@ use std::sync::Arc;
 
 use common::{
     blocks::http_server::{GrpcServer, HttpServer},
-    entrance::PushIngest,
-    tenant::Tenant,
+    push_ingest::PushIngest,
+    tenant::TenantBlock,
 };
 use engine::{
     batch::Signal,
     graph::{self, ComponentContext, ComponentError},
 };
-use push::Depth;
-use service::Service;
+use push::ValidationDepth;
+use service::IngestService;
 use tokio_util::sync::CancellationToken;
 
 use super::{ProfilesReceiver, fanout};
@@ -62,7 +62,7 @@ pub struct Arguments {
     /// Configures how the tenant is determined. Without this block, requests have no tenant. Corten
     /// extension.
     #[block]
-    tenant: Option<Tenant>,
+    tenant: Option<TenantBlock>,
 }
 
 /// This component has no exports.
@@ -95,11 +95,11 @@ impl graph::Component for Component {
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
         let entrance = PushIngest::new(&self.ctx, Signal::Profiles, http, tenant, outputs)?;
         let depth = if self.ctx.services().remembers_requests() {
-            Depth::Whole
+            ValidationDepth::Whole
         } else {
-            Depth::Ends
+            ValidationDepth::Ends
         };
-        http.serve(&self.ctx, Service { entrance, depth }, stop)
+        http.serve(&self.ctx, IngestService { entrance, depth }, stop)
             .await
     }
 }

@@ -28,9 +28,9 @@ use common::{
     relabeller::{RelabelArguments, Relabeller},
 };
 use engine::{
-    batch::{Batch, Consumer, Effects, Payload, Profile, Pyroscope, Refusal},
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
-    relabel::Rules,
+    batch::{Batch, Consumer, Effects, Payload, Profile, PyroscopePayload, Refusal},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    relabel::RelabelRules,
 };
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
@@ -54,11 +54,11 @@ pub struct Exports {
     receiver: ProfilesReceiver,
     /// The rules, for components that apply the same ones.
     #[attr]
-    rules: Rules,
+    rules: RelabelRules,
 }
 
 /// The `pyroscope.relabel` component.
-pub type Component = Processing<ProfileRelabeler>;
+pub type Component = ProcessorComponent<ProfileRelabeler>;
 
 /// The relabeling rules and their metrics.
 pub struct ProfileRelabeler {
@@ -131,13 +131,13 @@ impl Processor for ProfileRelabeler {
         effects.add(&self.processed, came);
         effects.add(&self.written, written);
         effects.add(&self.dropped, came - written);
-        batch.payload = Payload::Pyroscope(Pyroscope::new(kept));
+        batch.payload = Payload::Pyroscope(PyroscopePayload::new(kept));
         Ok(())
     }
 }
 
 impl ProfileRelabeler {
-    fn apply(&self, pyroscope: &Pyroscope) -> Vec<Profile> {
+    fn apply(&self, pyroscope: &PyroscopePayload) -> Vec<Profile> {
         let mut relabelling = self.relabeller.begin();
         let profiles = pyroscope.profiles().iter().filter_map(|profile| {
             if profile.labels.is_empty() {

@@ -32,13 +32,13 @@ use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
 };
-use job::{Job, Pool};
+use job::{Pool, ProfileScrapeJob};
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
 
 use super::{ProfilesReceiver, fanout};
 
-pub use kinds::{CustomProfile, Profile, ProfilingConfig};
+pub use kinds::{CustomProfile, ProfileBlock, ProfilingConfig};
 
 /// Arguments of `pyroscope.scrape`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -154,7 +154,7 @@ impl graph::Component for Component {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        self.statuses.show(&self.arguments.job_name)
+        self.statuses.debug_info(&self.arguments.job_name)
     }
 
     fn targets_down(&self) -> Option<graph::TargetsDown> {
@@ -164,7 +164,11 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let pool: Arc<Pool> = self.ctx.reload_state();
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
-        let job = Arc::new(Job::new(self.client.clone(), outputs, &self.ctx));
+        let job = Arc::new(ProfileScrapeJob::new(
+            self.client.clone(),
+            outputs,
+            &self.ctx,
+        ));
         schedule::report(&self.ctx, &self.faults);
         let (statuses, clustering) = (self.statuses.clone(), self.arguments.clustering.as_ref());
         schedule::run(job, &self.ctx, statuses, pool, clustering, stop).await;

@@ -16,7 +16,7 @@ mod metrics;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use backend::{Backend, ingest};
+use backend::{PyroscopeBackend, ingest};
 use bytes::Bytes;
 use common::{
     ArgumentError,
@@ -95,7 +95,7 @@ impl graph::Component for Component {
                 codec: Codec::Identity,
                 context_keys: Vec::new(),
             };
-            let backend = Arc::new(Backend::new(endpoint, metrics)?);
+            let backend = Arc::new(PyroscopeBackend::new(endpoint, metrics)?);
             admit(&ctx, &*backend)?;
             let sender = Sender::of(Family::Pyroscope, queue, ctx.clone(), settings, backend);
             Ok(sender.sharing(&pauses))

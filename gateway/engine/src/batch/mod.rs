@@ -21,13 +21,13 @@ mod tenant;
 pub use budget::{BudgetExhausted, MemoryBudget, Reservation};
 pub use codec::{Codec, CodecError};
 pub use consumer::{ConsumeFuture, Consumer, QueueRole, Refusal, RefusalKind, Staged};
-pub use effects::{Dropped, Effects, With};
+pub use effects::{Dropped, Effects, WithEffects};
 pub use labels::{Labels, SERVICE_NAME};
 pub use loki::{Entry, Loki, Stream};
 pub use offload::offload;
 pub use otlp::{Frame, Otlp};
 pub use prometheus::Prometheus;
-pub use pyroscope::{Content, Profile, Pyroscope};
+pub use pyroscope::{Content, Profile, PyroscopePayload};
 pub use queue_key::{QueueKey, QueuePlace, component_of, dead_letters_name, dead_letters_of};
 pub use signal::{Signal, UnknownSignal};
 pub use tenant::{InvalidTenant, Metadata, Tenant};
@@ -116,7 +116,7 @@ pub enum Payload {
     /// Loki log streams.
     Loki(Loki),
     /// Profiles for Pyroscope.
-    Pyroscope(Pyroscope),
+    Pyroscope(PyroscopePayload),
 }
 
 impl From<Loki> for Payload {
@@ -187,7 +187,7 @@ impl Payload {
     ///
     /// # Errors
     /// As [`Payload::otlp`].
-    pub fn pyroscope(&self) -> Result<&Pyroscope, Refusal> {
+    pub fn pyroscope(&self) -> Result<&PyroscopePayload, Refusal> {
         match self {
             Self::Pyroscope(pyroscope) => Ok(pyroscope),
             other => Err(other.wrong_family("profiles")),

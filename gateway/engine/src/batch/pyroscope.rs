@@ -8,7 +8,7 @@ use super::Labels;
 
 /// One or more profiles. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pyroscope {
+pub struct PyroscopePayload {
     profiles: Arc<[Profile]>,
 }
 
@@ -42,7 +42,7 @@ pub enum Content {
     },
 }
 
-impl Pyroscope {
+impl PyroscopePayload {
     /// Creates a payload from profiles.
     pub fn new(profiles: Vec<Profile>) -> Self {
         Self {

@@ -29,15 +29,15 @@ use crate::{
     batch::{Codec, MemoryBudget, Refusal, Reservation},
     net::{
         Listener, Server,
-        body::Pace,
+        body::PacedBodyReader,
         dial,
-        grpc::{self, Message, Reply},
-        grpc_client::{Call, Channel, Fault},
+        grpc::{self, GrpcMessage, GrpcResponseBody},
+        grpc_client::{CallError, GrpcChannel, OutgoingCall},
         grpc_server::{self, CallBody},
-        peers::{self, Balancing, Pings},
-        pinned::{Fingerprint, Identity},
+        peers::{self, BalancingPolicy, KeepaliveSettings},
+        pinned::{CertificateFingerprint, Identity},
+        reservation::RequestReservation,
         server::{Limits, Versions},
-        share::Share,
     },
 };
 
@@ -49,7 +49,7 @@ const CALL_BYTES_MAX: u64 = 256 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// HTTP/2 keepalive, which detects an unreachable node much sooner than TCP would.
-const PINGS: Pings = Pings {
+const PINGS: KeepaliveSettings = KeepaliveSettings {
     interval: Duration::from_secs(2),
     timeout: Duration::from_secs(2),
     while_idle: false,
@@ -82,8 +82,8 @@ pub(super) struct PeerClient {
 #[derive(Debug)]
 struct PeerConnection {
     address: SocketAddr,
-    certificate: Fingerprint,
-    channel: Channel,
+    certificate: CertificateFingerprint,
+    channel: GrpcChannel,
     /// One queue per component and signal, so that a slow pipeline on the peer delays only its own
     /// requests.
     queues: HashMap<(String, Signal), Arc<PeerChannel>>,
@@ -92,7 +92,7 @@ struct PeerConnection {
 /// The requests for one component on one member.
 #[derive(Debug)]
 struct PeerChannel {
-    channel: Channel,
+    channel: GrpcChannel,
     batcher: Mutex<RequestBatcher<PendingRequest>>,
 }
 
@@ -170,7 +170,11 @@ impl PeerClient {
         Ok(queue.clone())
     }
 
-    fn dial(&self, address: SocketAddr, certificate: Fingerprint) -> Result<Channel, String> {
+    fn dial(
+        &self,
+        address: SocketAddr,
+        certificate: CertificateFingerprint,
+    ) -> Result<GrpcChannel, String> {
         let tls = self
             .identity
             .client(Arc::new(move |shown| shown == certificate))
@@ -178,17 +182,17 @@ impl PeerClient {
         let destination: Uri = format!("https://{address}")
             .parse()
             .map_err(|error| format!("{address}: {error}"))?;
-        let settings = peers::Settings {
+        let settings = peers::PeerSettings {
             destination,
             dial: dial::Settings {
                 tls: Some(Arc::new(tls)),
                 ..dial::Settings::default()
             },
-            balancing: Balancing::PickFirst,
+            balancing: BalancingPolicy::PickFirst,
             pings: Some(PINGS),
             send_buffer_bytes: SEND_BUFFER_BYTES,
         };
-        Ok(Channel::new(settings, None, false))
+        Ok(GrpcChannel::new(settings, None, false))
     }
 }
 
@@ -230,7 +234,7 @@ impl PeerChannel {
     /// Makes one call and returns the result of each request.
     async fn call(&self, requests: Vec<PeerRequest>) -> Vec<Result<PeerAck, PeerError>> {
         let count = requests.len();
-        let call = Call {
+        let call = OutgoingCall {
             path: PathAndQuery::from_static(METHOD),
             codec: Codec::Identity,
             message: wire::encode(requests),
@@ -247,8 +251,8 @@ impl PeerChannel {
                 }
                 None => PeerError::Unreachable("failed to decode the peer's response".to_owned()),
             },
-            Err(Fault::NoAnswer(why)) => PeerError::Unreachable(why.to_string()),
-            Err(Fault::Status(status)) => PeerError::Refused(wire::refusal_of(&status)),
+            Err(CallError::NoAnswer(why)) => PeerError::Unreachable(why.to_string()),
+            Err(CallError::Status(status)) => PeerError::Refused(wire::refusal_of(&status)),
         };
         vec![Err(not_taken); count]
     }
@@ -269,8 +273,8 @@ impl Batchable for PendingRequest {
 }
 
 /// A member's peer address and certificate fingerprint.
-fn endpoint(member: &Member) -> Option<(SocketAddr, Fingerprint)> {
-    Some((member.peer?, Fingerprint(member.certificate?)))
+fn endpoint(member: &Member) -> Option<(SocketAddr, CertificateFingerprint)> {
+    Some((member.peer?, CertificateFingerprint(member.certificate?)))
 }
 
 /// Serves peer requests until `stop` is cancelled.
@@ -310,15 +314,15 @@ pub(super) struct PeerServer {
 
 // === impl PeerServer ===
 
-impl grpc_server::Service for PeerServer {
-    async fn answer(&self, call: &mut grpc_server::Call) -> Response<Reply> {
+impl grpc_server::GrpcMethodService for PeerServer {
+    async fn answer(&self, call: &mut grpc_server::IncomingCall) -> Response<GrpcResponseBody> {
         if call.head.method != Method::POST || call.head.uri.path() != METHOD {
-            let mut response = Response::new(Reply::default());
+            let mut response = Response::new(GrpcResponseBody::default());
             *response.status_mut() = StatusCode::NOT_FOUND;
             return response;
         }
         match self.take(call.body()).await {
-            Ok(results) => grpc::succeed(grpc::frame(&Message {
+            Ok(results) => grpc::succeed(grpc::frame(&GrpcMessage {
                 compressed: false,
                 bytes: wire::encode_responses(results),
             })),
@@ -331,7 +335,7 @@ impl PeerServer {
     /// Handles the requests of a batch concurrently and independently.
     async fn take(
         &self,
-        body: Pace<&mut CallBody>,
+        body: PacedBodyReader<&mut CallBody>,
     ) -> Result<Vec<Result<PeerAck, Refusal>>, Refusal> {
         let (bytes, reservation) = self.read(body).await?;
         let requests = wire::decode(bytes)?.into_iter();
@@ -349,16 +353,16 @@ impl PeerServer {
     /// Reads a message within the process's memory budget.
     async fn read(
         &self,
-        mut body: Pace<&mut CallBody>,
+        mut body: PacedBodyReader<&mut CallBody>,
     ) -> Result<(Bytes, Option<Arc<Reservation>>), Refusal> {
-        let mut share = Share::new(self.memory.clone());
+        let mut share = RequestReservation::new(self.memory.clone());
         let message = {
-            let mut admit = |bytes| share.take(bytes);
+            let mut admit = |bytes| share.try_grow(bytes);
             grpc::read(&mut body, CALL_BYTES_MAX, &mut admit).await
         };
         let message = message.map_err(|error| match error {
-            grpc::Error::Body(error) => share.unread(error),
-            grpc::Error::Missing | grpc::Error::Malformed(_) => {
+            grpc::GrpcError::Body(error) => share.unread(error),
+            grpc::GrpcError::Missing | grpc::GrpcError::Malformed(_) => {
                 Refusal::unavailable("peer", error.to_string())
             }
         })?;

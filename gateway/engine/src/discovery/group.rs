@@ -12,7 +12,7 @@ use super::{TARGETS_MAX, Target};
 
 /// A label that records where a group came from.
 #[derive(Clone, Copy, Debug)]
-pub struct Source<'a> {
+pub struct SourceLabel<'a> {
     /// The label's name.
     pub label: &'static str,
     /// The label's value.
@@ -22,7 +22,7 @@ pub struct Source<'a> {
 /// A target group in Prometheus's `file_sd` and `http_sd` format. Unknown fields are errors,
 /// because a typo would otherwise go unnoticed. Go writes `null` for empty values.
 #[derive(Debug, Default)]
-struct Group {
+struct TargetGroup {
     /// `host:port` addresses.
     targets: Option<Vec<Option<String>>>,
     labels: Option<BTreeMap<String, Option<String>>>,
@@ -45,10 +45,10 @@ impl std::error::Error for GroupError {}
 /// # Errors
 ///
 /// If the list is invalid or has too many targets.
-pub fn parse_json(text: &[u8], source: Source<'_>) -> Result<Vec<Target>, GroupError> {
+pub fn parse_json(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, GroupError> {
     // Go tolerates invalid UTF-8.
     let text = of_utf16(text).unwrap_or_else(|| String::from_utf8_lossy(text));
-    let groups: Option<Vec<Option<Group>>> = serde_json::from_str(strip_bom(&text))
+    let groups: Option<Vec<Option<TargetGroup>>> = serde_json::from_str(strip_bom(&text))
         .map_err(|error| GroupError(format!("invalid list of target groups: {error}")))?;
     flatten(groups.unwrap_or_default().into_iter().flatten(), source)
 }
@@ -59,7 +59,7 @@ pub fn parse_json(text: &[u8], source: Source<'_>) -> Result<Vec<Target>, GroupE
 /// # Errors
 ///
 /// If the list is invalid or has too many targets.
-pub fn parse_yaml(text: &[u8], source: Source<'_>) -> Result<Vec<Target>, GroupError> {
+pub fn parse_yaml(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, GroupError> {
     let wrong = |why: String| GroupError(format!("invalid list of target groups: {why}"));
     let text = match of_utf16(text) {
         Some(text) => text,
@@ -70,7 +70,7 @@ pub fn parse_yaml(text: &[u8], source: Source<'_>) -> Result<Vec<Target>, GroupE
     let list = parse_yaml_texts(strip_bom(&text)).map_err(wrong)?;
     let list = Vec::<Value>::from_value(&list).map_err(|error| wrong(error.to_string()))?;
     let groups = list.iter().filter(|group| !matches!(group, Value::Null));
-    let groups: Result<Vec<Group>, _> = groups.map(Group::from_value).collect();
+    let groups: Result<Vec<TargetGroup>, _> = groups.map(TargetGroup::from_value).collect();
     flatten(groups.map_err(wrong)?.into_iter(), source)
 }
 
@@ -94,7 +94,7 @@ fn of_utf16(text: &[u8]) -> Option<Cow<'_, str>> {
     Some(letters.collect())
 }
 
-impl<'de> Deserialize<'de> for Group {
+impl<'de> Deserialize<'de> for TargetGroup {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(GroupVisitor)
     }
@@ -104,14 +104,14 @@ impl<'de> Deserialize<'de> for Group {
 struct GroupVisitor;
 
 impl<'de> Visitor<'de> for GroupVisitor {
-    type Value = Group;
+    type Value = TargetGroup;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("an object with targets and labels")
     }
 
-    fn visit_map<M: MapAccess<'de>>(self, mut members: M) -> Result<Group, M::Error> {
-        let mut group = Group::default();
+    fn visit_map<M: MapAccess<'de>>(self, mut members: M) -> Result<TargetGroup, M::Error> {
+        let mut group = TargetGroup::default();
         while let Some(name) = members.next_key::<String>()? {
             match name.to_ascii_lowercase().as_str() {
                 "targets" => group.targets = members.next_value()?,
@@ -123,7 +123,7 @@ impl<'de> Visitor<'de> for GroupVisitor {
     }
 }
 
-impl Group {
+impl TargetGroup {
     fn from_value(value: &Value) -> Result<Self, String> {
         let Value::Object(fields) = value else {
             return Err(format!("a group is {}", value.describe()));
@@ -145,8 +145,8 @@ impl Group {
 }
 
 fn flatten(
-    groups: impl Iterator<Item = Group>,
-    source: Source<'_>,
+    groups: impl Iterator<Item = TargetGroup>,
+    source: SourceLabel<'_>,
 ) -> Result<Vec<Target>, GroupError> {
     let mut targets = Vec::new();
     let address: Arc<str> = "__address__".into();
@@ -177,7 +177,7 @@ fn flatten(
 mod tests {
     use super::*;
 
-    const SOURCE: Source<'static> = Source {
+    const SOURCE: SourceLabel<'static> = SourceLabel {
         label: "__meta_url",
         value: "http://sd",
     };
@@ -249,7 +249,7 @@ mod tests {
         ])];
         let yaml = "- targets: ['a:1']\r\n  labels:\r\n    town: K\u{f6}ln\r\n";
         let json = "[{\"Targets\": [\"a:1\"], \"Labels\": {\"town\": \"K\u{f6}ln\"}}]\r\n";
-        type Parse = fn(&[u8], Source<'_>) -> Result<Vec<Target>, GroupError>;
+        type Parse = fn(&[u8], SourceLabel<'_>) -> Result<Vec<Target>, GroupError>;
         for (text, parse) in [(yaml, parse_yaml as Parse), (json, parse_json)] {
             let marked = format!("{BYTE_ORDER_MARK}{text}");
             let units = || marked.encode_utf16();

@@ -18,7 +18,7 @@ impl DiscoveredTargets {
     }
 
     /// Stores newly discovered targets, in any order, and returns whether they have changed.
-    pub fn take(&self, mut targets: Vec<Target>) -> bool {
+    pub fn update(&self, mut targets: Vec<Target>) -> bool {
         targets.sort();
         targets.dedup();
         let mut last = self.lock();
@@ -43,10 +43,10 @@ mod tests {
     fn order_and_duplicates_are_not_a_change() {
         let target = |address: &str| Target::new([("__address__", address)]);
         let refresh = DiscoveredTargets::default();
-        assert!(!refresh.take(Vec::new()));
-        assert!(refresh.take(vec![target("b"), target("a")]));
-        assert!(!refresh.take(vec![target("a"), target("b"), target("a")]));
+        assert!(!refresh.update(Vec::new()));
+        assert!(refresh.update(vec![target("b"), target("a")]));
+        assert!(!refresh.update(vec![target("a"), target("b"), target("a")]));
         assert_eq!(refresh.targets(), [target("a"), target("b")]);
-        assert!(refresh.take(Vec::new()));
+        assert!(refresh.update(Vec::new()));
     }
 }

@@ -75,7 +75,7 @@ pub struct TargetsDown {
 }
 
 /// A component that must fetch its exports before its dependents can be built.
-pub trait Fetch: Component {
+pub trait FetchExports: Component {
     /// Performs the initial fetch.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use syntax::{Decoder, Field, Object, Schema, Value, ast::Body};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Component, ComponentContext, ComponentError, Fetch, Import, TargetsDown, TestRole,
+    Component, ComponentContext, ComponentError, FetchExports, ModuleSource, TargetsDown, TestRole,
     deferred::DeferredComponent,
     import::{self, Read},
 };
@@ -95,7 +95,7 @@ impl Definition {
     }
 
     /// Defines a component that must fetch its exports before its dependents can be built.
-    pub const fn fetching<C: Fetch>(name: &'static str, stability: Stability) -> Self {
+    pub const fn fetching<C: FetchExports>(name: &'static str, stability: Stability) -> Self {
         Self {
             open: Some(open::<C>),
             ..Self::component::<C>(name, stability)
@@ -133,7 +133,7 @@ impl Definition {
     }
 
     /// Defines a module import.
-    pub const fn import<C: Import>(name: &'static str, stability: Stability) -> Self {
+    pub const fn import<C: ModuleSource>(name: &'static str, stability: Stability) -> Self {
         Self {
             read: Some(import::read::<C>),
             ..Self::fetching::<C>(name, stability)
@@ -236,7 +236,7 @@ pub(super) type Open = fn(&dyn Arguments, ComponentContext) -> Opened;
 pub(super) type Opened =
     Pin<Box<dyn Future<Output = Result<Arc<dyn ComponentInstance>, ComponentError>> + Send>>;
 
-fn open<C: Fetch>(arguments: &dyn Arguments, ctx: ComponentContext) -> Opened {
+fn open<C: FetchExports>(arguments: &dyn Arguments, ctx: ComponentContext) -> Opened {
     let built = decoded::<C>(arguments)
         .ok_or_else(|| "the arguments belong to a different component type".into())
         .and_then(|arguments| C::build(arguments.clone(), ctx));

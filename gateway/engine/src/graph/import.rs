@@ -5,21 +5,24 @@ use std::{any::Any, sync::LazyLock};
 use syntax::{CapsuleValue, Schema, SourceFile, Value};
 
 use super::{
-    ComponentError, Fetch,
+    ComponentError, FetchExports,
     definition::{self, Arguments},
 };
 
 /// A component that provides a module. When it publishes new content, the engine replaces
 /// everything built from the old content, or keeps all of it if that fails.
-pub trait Import: Fetch<Exports = Module> {
+pub trait ModuleSource: FetchExports<Exports = ModuleContent> {
     /// Reads the module without network access, for validation. Returns `None` if only a running
     /// gateway can fetch it. `name` is used if the module has no file name.
-    fn read(arguments: &Self::Arguments, name: &str) -> Option<Result<Module, ComponentError>>;
+    fn read(
+        arguments: &Self::Arguments,
+        name: &str,
+    ) -> Option<Result<ModuleContent, ComponentError>>;
 }
 
 /// The content of a module.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Module {
+pub struct ModuleContent {
     /// The files, which are evaluated together.
     pub files: Vec<SourceFile>,
     /// The value of `module_path`, or `None` to inherit the importer's.
@@ -30,7 +33,7 @@ pub struct Module {
     pub secret: bool,
 }
 
-impl Module {
+impl ModuleContent {
     /// The module in an import's exports.
     pub(super) fn of(exports: &Value) -> Option<Self> {
         match exports {
@@ -40,7 +43,7 @@ impl Module {
     }
 }
 
-impl CapsuleValue for Module {
+impl CapsuleValue for ModuleContent {
     fn type_name(&self) -> &'static str {
         "module"
     }
@@ -55,7 +58,7 @@ impl CapsuleValue for Module {
 }
 
 /// Expressions cannot reference a module; only block names can.
-impl syntax::Exports for Module {
+impl syntax::Exports for ModuleContent {
     fn schema() -> &'static Schema {
         static NOTHING: LazyLock<Schema> = LazyLock::new(|| Schema {
             doc: "An import has no exports.",
@@ -69,12 +72,12 @@ impl syntax::Exports for Module {
     }
 }
 
-/// A type-erased [`Import::read`].
-pub(super) type Read = fn(&dyn Arguments, &str) -> Option<Result<Module, ComponentError>>;
+/// A type-erased [`ModuleSource::read`].
+pub(super) type Read = fn(&dyn Arguments, &str) -> Option<Result<ModuleContent, ComponentError>>;
 
-pub(super) fn read<C: Import>(
+pub(super) fn read<C: ModuleSource>(
     arguments: &dyn Arguments,
     name: &str,
-) -> Option<Result<Module, ComponentError>> {
+) -> Option<Result<ModuleContent, ComponentError>> {
     C::read(definition::decoded::<C>(arguments)?, name)
 }

@@ -30,7 +30,7 @@ mod supervise;
 mod test_mode;
 
 pub use builder::structural;
-pub use component::{Component, ComponentContext, Fetch, TargetsDown};
+pub use component::{Component, ComponentContext, FetchExports, TargetsDown};
 pub use definition::{Definition, LabelRequirement, Stability, block, component};
 pub use engine::{
     BlockSource, Engine, NodeDetail, NodeKind, NodeValues, NodeView, Reloaded, checking_library,
@@ -39,8 +39,8 @@ pub use engine::{
 pub use error::{ComponentError, ErrorContext};
 pub use fanout::Fanout;
 pub use health::{Health, HealthReport, HealthState};
-pub use import::{Import, Module};
+pub use import::{ModuleContent, ModuleSource};
 pub use port::{ConsumerHandle, Port, Tap};
-pub use processor::{Processing, Processor};
+pub use processor::{Processor, ProcessorComponent};
 pub use registry::{AlloyComponent, ComponentRegistry, STRUCTURAL};
 pub use test_mode::{TestMode, TestRole};

@@ -64,13 +64,13 @@ pub trait Processor: Sized + Send + Sync + 'static {
 }
 
 /// Adapts a [`Processor`] to a [`Component`].
-pub struct Processing<P> {
+pub struct ProcessorComponent<P> {
     processor: P,
     ctx: ComponentContext,
     outputs: Box<dyn Consumer>,
 }
 
-impl<P: Processor> Component for Processing<P> {
+impl<P: Processor> Component for ProcessorComponent<P> {
     type Arguments = P::Arguments;
     type Exports = P::Exports;
 
@@ -95,7 +95,7 @@ impl<P: Processor> Component for Processing<P> {
     }
 }
 
-impl<P: Processor> Consumer for Processing<P> {
+impl<P: Processor> Consumer for ProcessorComponent<P> {
     fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let (came, mut effects) = (batch.items(), Effects::default());
@@ -116,8 +116,8 @@ impl<P: Processor> Consumer for Processing<P> {
     }
 }
 
-impl<P> std::fmt::Debug for Processing<P> {
+impl<P> std::fmt::Debug for ProcessorComponent<P> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "Processing({})", self.ctx.id())
+        write!(formatter, "ProcessorComponent({})", self.ctx.id())
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use syntax::{Object, Value, stdlib::Library};
 
-use super::{Module, Port};
+use super::{ModuleContent, Port};
 
 /// A component's behaviour in test mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct TestMode {
     /// Exports that replace discovered or fetched ones, by component ID.
     pub exports: HashMap<String, Object>,
     /// Modules that replace fetched ones, by import ID.
-    pub modules: HashMap<String, Module>,
+    pub modules: HashMap<String, ModuleContent>,
     /// The functions available to expressions.
     pub library: Library,
 }

@@ -8,14 +8,14 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
-    Labels, Ledger, ManualPause, QueueLabels, RetryableFailure, Speed, outlook,
-    speed::DeliveredTotals,
+    DeliveryRate, Ledger, LedgerLabels, ManualPause, QueueLabels, RetryableFailure, forecast,
+    rates::DeliveredTotals,
 };
 use crate::batch::{QueueKey, QueuePlace, Signal, Tenant};
 
 /// The outcomes of the items that a component received.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Account {
+pub struct LedgerAccount {
     /// The component ID, followed by `#NAME` if it has several endpoints.
     pub component: String,
     /// The signal.
@@ -48,7 +48,7 @@ pub struct QueueBacklog {
     /// Stored bytes delivered since the process started.
     pub delivered_bytes: u64,
     /// The delivery rate.
-    pub speed: Speed,
+    pub speed: DeliveryRate,
     /// The used fraction of the queue's own limits, if it has any.
     pub used: Option<f64>,
     /// Seconds until the queue is full at the current rate; infinite if it is not growing.
@@ -59,7 +59,7 @@ pub struct QueueBacklog {
     pub setback: Option<RetryableFailure>,
 }
 
-impl Account {
+impl LedgerAccount {
     fn new(labels: &QueueLabels) -> Option<Self> {
         Some(Self {
             component: labels.component.clone(),
@@ -88,7 +88,7 @@ impl Account {
 
 impl Ledger {
     /// Samples the delivered totals, from which the delivery rates are computed.
-    pub(super) fn clock(&self, accounts: &[Account]) {
+    pub(super) fn clock(&self, accounts: &[LedgerAccount]) {
         let delivered = accounts.iter().filter_map(|account| {
             let labels = QueueLabels {
                 component: account.component.clone(),
@@ -101,15 +101,17 @@ impl Ledger {
             };
             Some((labels, delivered))
         });
-        self.shared.speeds.look(Instant::now(), delivered.collect());
+        self.shared
+            .speeds
+            .observe(Instant::now(), delivered.collect());
     }
 
     /// All accounts, sorted by component.
-    pub fn accounts(&self) -> Vec<Account> {
+    pub fn accounts(&self) -> Vec<LedgerAccount> {
         let queues = self.shared.queues();
-        let mut accounts: BTreeMap<QueueLabels, Account> = BTreeMap::new();
+        let mut accounts: BTreeMap<QueueLabels, LedgerAccount> = BTreeMap::new();
         for (labels, items) in self.shared.rows(&queues) {
-            let Labels {
+            let LedgerLabels {
                 component,
                 signal,
                 tenant,
@@ -123,7 +125,7 @@ impl Ledger {
             };
             let account = match accounts.entry(key) {
                 Entry::Occupied(entry) => entry.into_mut(),
-                Entry::Vacant(entry) => match Account::new(entry.key()) {
+                Entry::Vacant(entry) => match LedgerAccount::new(entry.key()) {
                     Some(account) => entry.insert(account),
                     None => continue,
                 },
@@ -159,15 +161,15 @@ impl Ledger {
         stats: &wal::QueueStats,
         survives: f64,
     ) -> QueueBacklog {
-        let bounds = outlook::bounds(&stats.limits).into_iter();
-        let used = bounds.zip(outlook::amounts(stats));
+        let bounds = forecast::bounds(&stats.limits).into_iter();
+        let used = bounds.zip(forecast::amounts(stats));
         let used = used.filter_map(|(bound, amount)| Some(amount / bound?.max(1.0)));
         QueueBacklog {
             items: stats.items,
             bytes: stats.bytes,
             oldest: stats.oldest,
             delivered_bytes: stats.delivered_bytes,
-            speed: Speed::default(),
+            speed: DeliveryRate::default(),
             used: used.reduce(f64::max),
             survives,
             halt: self.halted().halt(&labels.component),

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Account, Ledger};
+use super::{Ledger, LedgerAccount};
 use crate::batch::Signal;
 
 /// The sampling interval. It is short enough to show data soon after a start, and an hour takes
@@ -18,7 +18,7 @@ const ROWS_MAX: usize = 721;
 
 /// The totals of one signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct SignalTotals {
     /// Items accepted from clients.
     pub received: u64,
     /// Items refused to clients.
@@ -33,16 +33,16 @@ pub struct Totals {
 
 /// One sample of the totals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Row {
+pub struct HistorySample {
     /// In the order of [`Signal::ALL`].
-    pub signals: [Totals; Signal::ALL.len()],
+    pub signals: [SignalTotals; Signal::ALL.len()],
     /// Bytes written to the WAL.
     pub written: u64,
 }
 
 /// The samples, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct History(Mutex<VecDeque<Row>>);
+pub(super) struct LedgerHistory(Mutex<VecDeque<HistorySample>>);
 
 impl Ledger {
     /// Takes a sample; call it every [`INTERVAL`]. A component for which `hands_on` is true
@@ -50,7 +50,7 @@ impl Ledger {
     pub fn note(&self, hands_on: impl Fn(&str) -> bool) {
         let accounts = self.accounts();
         self.clock(&accounts);
-        let row = Row {
+        let row = HistorySample {
             signals: totals(&accounts, hands_on),
             written: self.shared.log.get().map_or(0, wal::Wal::written_bytes),
         };
@@ -63,15 +63,18 @@ impl Ledger {
     }
 
     /// The samples of the last hour, oldest first.
-    pub fn history(&self) -> Vec<Row> {
+    pub fn history(&self) -> Vec<HistorySample> {
         let rows = &self.shared.history.0;
         let rows = rows.lock().unwrap_or_else(PoisonError::into_inner);
         rows.iter().copied().collect()
     }
 }
 
-fn totals(accounts: &[Account], hands_on: impl Fn(&str) -> bool) -> [Totals; Signal::ALL.len()] {
-    let mut totals = [Totals::default(); Signal::ALL.len()];
+fn totals(
+    accounts: &[LedgerAccount],
+    hands_on: impl Fn(&str) -> bool,
+) -> [SignalTotals; Signal::ALL.len()] {
+    let mut totals = [SignalTotals::default(); Signal::ALL.len()];
     for account in accounts {
         let totals = &mut totals[account.signal as usize];
         if account.is_destination() && !hands_on(&account.component) {
@@ -120,7 +123,7 @@ mod tests {
         }
         let history = ledger.history();
         assert_eq!(history.len(), ROWS_MAX);
-        let expected = Totals {
+        let expected = SignalTotals {
             received: 100,
             refused: 7,
             delivered: 75,
@@ -128,7 +131,7 @@ mod tests {
             queued: 0,
         };
         assert_eq!(history[0].signals[Signal::Traces as usize], expected);
-        assert_eq!(totals(&[], |_| false), [Totals::default(); 4]);
+        assert_eq!(totals(&[], |_| false), [SignalTotals::default(); 4]);
         log.close();
     }
 }

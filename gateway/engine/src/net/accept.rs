@@ -13,7 +13,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     activity::ConnectionActivity,
     connection_metrics::ConnectionMetrics,
-    listener::{Listener, Stream},
+    listener::{AcceptedStream, Listener},
 };
 
 /// Backoff after `accept` fails because the process is out of file descriptors or memory.
@@ -32,7 +32,7 @@ pub async fn accept<F>(
     listener: Listener,
     connections_max: usize,
     stop: CancellationToken,
-    serve: impl Fn(Stream, CancellationToken) -> F,
+    serve: impl Fn(AcceptedStream, CancellationToken) -> F,
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -46,7 +46,7 @@ pub(super) async fn accept_evicting<F>(
     listener: Listener,
     connections_max: usize,
     stop: CancellationToken,
-    serve: impl Fn(Stream, CancellationToken) -> (F, Option<Arc<ConnectionActivity>>),
+    serve: impl Fn(AcceptedStream, CancellationToken) -> (F, Option<Arc<ConnectionActivity>>),
 ) where
     F: Future<Output = ()> + Send + 'static,
 {

@@ -81,7 +81,7 @@ pub fn media_type(headers: &HeaderMap) -> &str {
 
 /// Reads the frames of a body, and fails if they arrive too slowly.
 #[derive(Debug)]
-pub struct Pace<B> {
+pub struct PacedBodyReader<B> {
     body: B,
     started: Instant,
     deadline: Option<Instant>,
@@ -90,7 +90,7 @@ pub struct Pace<B> {
     connection: Option<Arc<ConnectionActivity>>,
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
+impl<B: Body<Data = Bytes> + Unpin> PacedBodyReader<B> {
     /// Starts the timers. `timeout` limits the whole body.
     pub fn new(body: B, timeout: Option<Duration>) -> Self {
         let started = Instant::now();
@@ -211,7 +211,7 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
 /// # Errors
 /// If it exceeds `limit`, is too slow or incomplete, or if `admit` fails.
 pub async fn read<B: Body<Data = Bytes> + Unpin>(
-    body: &mut Pace<B>,
+    body: &mut PacedBodyReader<B>,
     limit: u64,
     admit: Admit<'_>,
 ) -> Result<Bytes, BodyError> {
@@ -338,7 +338,7 @@ mod tests {
             taken += bytes;
             Ok(())
         };
-        let bytes = read(&mut Pace::new(drip, None), limit, &mut admit).await?;
+        let bytes = read(&mut PacedBodyReader::new(drip, None), limit, &mut admit).await?;
         Ok((bytes, taken))
     }
 
@@ -370,7 +370,7 @@ mod tests {
     async fn oversized_body_is_refused_without_reserving_memory() {
         for declared in [Some(6), None] {
             let mut admit = |_| panic!("reserved memory");
-            let mut body = Pace::new(SlowBody::new(&[b"abcdef"], declared), None);
+            let mut body = PacedBodyReader::new(SlowBody::new(&[b"abcdef"], declared), None);
             let answer = read(&mut body, 5, &mut admit).await;
             assert_eq!(answer, Err(BodyError::TooLarge { limit: 5 }));
         }
@@ -380,7 +380,7 @@ mod tests {
     async fn exhausted_memory_is_reported() {
         let none = BudgetExhausted { wanted: 3, free: 0 };
         for declared in [Some(3), None] {
-            let mut body = Pace::new(SlowBody::new(&[b"abc"], declared), None);
+            let mut body = PacedBodyReader::new(SlowBody::new(&[b"abc"], declared), None);
             let answer = read(&mut body, 5, &mut |_| Err(none)).await;
             assert_eq!(answer, Err(BodyError::Exhausted(none)));
         }
@@ -391,7 +391,7 @@ mod tests {
         for (milliseconds, answer) in [(1, Err(BodyError::Slow)), (5_000, Ok(1))] {
             let mut drip = SlowBody::new(&[b"x"], None);
             drip.interval = Duration::from_millis(20);
-            let mut body = Pace::new(drip, Some(Duration::from_millis(milliseconds)));
+            let mut body = PacedBodyReader::new(drip, Some(Duration::from_millis(milliseconds)));
             let read = read(&mut body, 1 << 20, &mut |_| Ok(())).await;
             assert_eq!(read.map(|bytes| bytes.len()), answer, "{milliseconds} ms");
         }
@@ -410,7 +410,7 @@ mod tests {
             (0, 0, Some(60), 10),
         ] {
             let seconds = Duration::from_secs;
-            let mut body = Pace::new(SlowBody::new(&[], None), timeout.map(seconds));
+            let mut body = PacedBodyReader::new(SlowBody::new(&[], None), timeout.map(seconds));
             body.received = received;
             let patience = body.patience(body.started + seconds(now));
             assert_eq!(
@@ -419,7 +419,7 @@ mod tests {
                 "{now} {received}"
             );
         }
-        let body = Pace::patient(SlowBody::new(&[], None), None);
+        let body = PacedBodyReader::patient(SlowBody::new(&[], None), None);
         assert_eq!(body.patience(body.started), None);
     }
 
@@ -438,8 +438,10 @@ mod tests {
             let connection = Arc::new(ConnectionActivity::new());
             let _in_flight: Vec<_> = (0..bodies).map(|_| connection.begin()).collect();
             let silent = futures::stream::pending::<Result<Frame<Bytes>, std::io::Error>>();
-            let mut body =
-                Pace::sharing(http_body_util::StreamBody::new(silent), connection.clone());
+            let mut body = PacedBodyReader::sharing(
+                http_body_util::StreamBody::new(silent),
+                connection.clone(),
+            );
             let carry = async {
                 tokio::time::sleep(Duration::from_millis(500)).await;
                 loop {

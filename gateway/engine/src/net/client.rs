@@ -11,12 +11,12 @@ use http_body_util::{BodyExt, Full};
 use tokio::time::timeout;
 
 use super::{
-    cookies::Jar,
+    cookies::CookieJar,
     dial::{self, Dialer},
-    pool::Pool,
-    url::{Account, without_account},
+    pool::ConnectionPool,
+    url::{UrlCredentials, without_account},
 };
-pub use super::{no_response::NoResponseError, pool::Body};
+pub use super::{no_response::NoResponseError, pool::PooledBody};
 use crate::boxed;
 
 /// The `User-Agent` of all requests.
@@ -49,14 +49,14 @@ pub struct Settings {
 /// A client for a small number of hosts. Cheap to clone.
 #[derive(Clone)]
 pub struct Client {
-    pool: Pool,
+    pool: ConnectionPool,
     dialer: Dialer,
-    jar: Option<Arc<Jar>>,
+    jar: Option<Arc<CookieJar>>,
 }
 
 /// A backend's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct BackendResponse {
     /// The status code.
     pub status: StatusCode,
     /// The headers.
@@ -70,7 +70,7 @@ impl Client {
     pub fn new(mut settings: Settings) -> Self {
         let dialer = Dialer::new(std::mem::take(&mut settings.dial));
         Self {
-            pool: Pool::new(dialer.clone(), &settings),
+            pool: ConnectionPool::new(dialer.clone(), &settings),
             dialer,
             jar: settings.cookies.then(Arc::default),
         }
@@ -85,7 +85,7 @@ impl Client {
         &self,
         mut request: Request<Full<Bytes>>,
         limit: Duration,
-    ) -> Result<Answer, NoResponseError> {
+    ) -> Result<BackendResponse, NoResponseError> {
         let uri = request.uri().clone();
         let headers = request.headers_mut();
         if let Some(cookies) = self.jar.as_ref().and_then(|jar| jar.header(&uri)) {
@@ -111,11 +111,11 @@ impl Client {
     pub async fn open(
         &self,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<Body>, NoResponseError> {
+    ) -> Result<Response<PooledBody>, NoResponseError> {
         // Credentials in the URL move to the header, so that they do not appear in error messages.
         let (uri, account) = without_account(request.uri());
         *request.uri_mut() = uri.clone();
-        let authorization = account.as_ref().map(Account::basic);
+        let authorization = account.as_ref().map(UrlCredentials::basic);
         if let Some(value) = authorization
             && !request.headers().contains_key(header::AUTHORIZATION)
         {
@@ -132,13 +132,16 @@ impl Client {
         Box::pin(self.pool.send(request)).await
     }
 
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Answer, NoResponseError> {
+    async fn exchange(
+        &self,
+        request: Request<Full<Bytes>>,
+    ) -> Result<BackendResponse, NoResponseError> {
         let response = self.open(request).await?;
         let (head, body) = response.into_parts();
         let body = read(body)
             .await
             .map_err(|error| NoResponseError::Body(Arc::new(error)))?;
-        Ok(Answer {
+        Ok(BackendResponse {
             status: head.status,
             headers: head.headers,
             body,
@@ -147,7 +150,7 @@ impl Client {
 }
 
 /// Reads a body up to the limit.
-async fn read(mut body: Body) -> Result<Bytes, hyper::Error> {
+async fn read(mut body: PooledBody) -> Result<Bytes, hyper::Error> {
     let mut bytes = BytesMut::new();
     while bytes.len() < RESPONSE_BYTES_MAX
         && let Some(frame) = body.frame().await

@@ -11,10 +11,10 @@ use rustls::{
 };
 
 use super::{
-    pem::Pem,
-    signatures::Signatures,
+    pem::PemSource,
+    signatures::SignatureAlgorithms,
     tls::TlsError,
-    trust::{Trusted, add, add_system},
+    trust::{TrustedRoots, add, add_system},
 };
 
 /// The client certificate policy of a server.
@@ -27,14 +27,14 @@ pub enum ClientCertificates {
         /// Whether clients without a certificate are refused.
         required: bool,
         /// The CAs that are advertised to help clients choose a certificate.
-        hints: Option<Pem>,
+        hints: Option<PemSource>,
     },
     /// A certificate is requested and verified.
     Checked {
         /// Whether clients without a certificate are refused.
         required: bool,
         /// The trusted CAs. The default is the system's.
-        authorities: Option<Pem>,
+        authorities: Option<PemSource>,
     },
 }
 
@@ -44,7 +44,7 @@ impl ClientCertificates {
         &self,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsError> {
-        let mut trusted = Trusted::empty();
+        let mut trusted = TrustedRoots::empty();
         match self {
             Self::Unasked => Ok(None),
             Self::Unchecked { required, hints } => {
@@ -52,7 +52,7 @@ impl ClientCertificates {
                     add(&mut trusted, hints)?;
                 }
                 Ok(Some(Arc::new(AnyClient {
-                    signatures: Signatures(provider.clone()),
+                    signatures: SignatureAlgorithms(provider.clone()),
                     required: *required,
                     hints: trusted.subjects(),
                 })))
@@ -67,7 +67,7 @@ impl ClientCertificates {
                 }
                 let verifier = trusted.of_clients(provider.clone(), *required);
                 let verifier = verifier.map_err(|source| {
-                    let origin = authorities.as_ref().map(Pem::origin);
+                    let origin = authorities.as_ref().map(PemSource::origin);
                     let origin = origin.unwrap_or_else(|| "the system's CAs".to_owned());
                     TlsError::ClientVerifier { origin, source }
                 })?;
@@ -77,7 +77,7 @@ impl ClientCertificates {
     }
 
     /// The configured CAs, whether they are trusted or only advertised.
-    pub(super) fn authorities(&self) -> Option<&Pem> {
+    pub(super) fn ca_certificates(&self) -> Option<&PemSource> {
         match self {
             Self::Unasked => None,
             Self::Unchecked { hints, .. } => hints.as_ref(),
@@ -89,7 +89,7 @@ impl ClientCertificates {
 /// Accepts any certificate, but still verifies that the client holds its private key.
 #[derive(Debug)]
 struct AnyClient {
-    signatures: Signatures,
+    signatures: SignatureAlgorithms,
     required: bool,
     hints: Vec<DistinguishedName>,
 }

@@ -15,7 +15,7 @@ const COOKIE_BYTES_MAX: usize = 4096;
 
 /// Cookies from earlier responses.
 #[derive(Debug, Default)]
-pub(super) struct Jar {
+pub(super) struct CookieJar {
     cookies: Mutex<BTreeMap<CookieKey, Cookie>>,
 }
 
@@ -33,7 +33,7 @@ struct Cookie {
     expires: Option<Instant>,
 }
 
-impl Jar {
+impl CookieJar {
     /// Stores the cookies that a response for `uri` sets, and removes those that it expires.
     pub(super) fn keep(&self, uri: &Uri, headers: &HeaderMap) {
         for line in headers.get_all(header::SET_COOKIE) {
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     fn after(lines: &[&str], uri: &str) -> Option<String> {
-        let jar = Jar::default();
+        let jar = CookieJar::default();
         for line in lines {
             let mut headers = HeaderMap::new();
             headers.insert(header::SET_COOKIE, line.parse().unwrap());

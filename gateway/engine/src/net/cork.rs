@@ -13,7 +13,7 @@ use std::{
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::parts::{Parts, Registry};
+use super::parts::{BufferChain, BufferRegistry};
 
 /// Maximum number of buffered bytes.
 const HELD_MAX: usize = 512 << 10;
@@ -30,13 +30,13 @@ const KEPT: usize = 16 << 10;
 /// A stream whose flush does nothing. Calling [`release`](Self::release) on a clone sends the
 /// buffered data.
 #[derive(Debug)]
-pub(super) struct Corked<S>(Arc<Mutex<CorkState<S>>>);
+pub(super) struct CorkedStream<S>(Arc<Mutex<CorkState<S>>>);
 
 #[derive(Debug)]
 struct CorkState<S> {
     stream: S,
-    registry: Registry,
-    held: Parts,
+    registry: BufferRegistry,
+    held: BufferChain,
     /// Copied bytes that follow `held`.
     copied: BytesMut,
     /// Whether the stream was written to since the last flush.
@@ -47,18 +47,18 @@ struct CorkState<S> {
     failure: Option<io::Error>,
 }
 
-impl<S> Clone for Corked<S> {
+impl<S> Clone for CorkedStream<S> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<S: AsyncWrite + Unpin> Corked<S> {
+impl<S: AsyncWrite + Unpin> CorkedStream<S> {
     pub(super) fn new(stream: S) -> Self {
         Self(Arc::new(Mutex::new(CorkState {
             stream,
-            registry: Registry::default(),
-            held: Parts::default(),
+            registry: BufferRegistry::default(),
+            held: BufferChain::default(),
             copied: BytesMut::new(),
             is_dirty: false,
             is_awaited: false,
@@ -67,7 +67,7 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
     }
 
     /// Returns the registry of messages that can be buffered without copying.
-    pub(super) fn registry(&self) -> Registry {
+    pub(super) fn registry(&self) -> BufferRegistry {
         self.inner().registry.clone()
     }
 
@@ -177,7 +177,7 @@ impl<S: AsyncWrite + Unpin> CorkState<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Corked<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for CorkedStream<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -187,7 +187,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Corked<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for CorkedStream<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -231,14 +231,14 @@ mod tests {
 
     use super::*;
 
-    fn release<S: AsyncWrite + Unpin>(cork: &Corked<S>) {
+    fn release<S: AsyncWrite + Unpin>(cork: &CorkedStream<S>) {
         cork.release(&mut Context::from_waker(Waker::noop()));
     }
 
     #[tokio::test]
     async fn frames_are_written_together_on_release() {
         let (near, mut far) = duplex(1 << 20);
-        let mut corked = Corked::new(BufWriter::new(near));
+        let mut corked = CorkedStream::new(BufWriter::new(near));
         for frame in [&[1; 16 << 10][..], &[2; 9]] {
             corked.write_all(frame).await.unwrap();
             corked.flush().await.unwrap();
@@ -266,7 +266,7 @@ mod tests {
                 let mut read = Vec::new();
                 far.read_to_end(&mut read).await.map(|_| read)
             });
-            let (cork, mut some) = (Corked::new(near), Parts::default());
+            let (cork, mut some) = (CorkedStream::new(near), BufferChain::default());
             for write in writes.iter().step_by(2) {
                 some.push(write.clone());
             }
@@ -294,7 +294,7 @@ mod tests {
 
     #[tokio::test]
     async fn release_errors_reach_the_writer() {
-        let mut corked = Corked::new(duplex(64).0);
+        let mut corked = CorkedStream::new(duplex(64).0);
         corked.write_all(b"held").await.unwrap();
         release(&corked);
         let error = corked.flush().await.unwrap_err();

@@ -28,8 +28,8 @@ const TRUE: HeaderValue = HeaderValue::from_static("true");
 
 /// A CORS policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cors {
-    origins: Vec<Pattern>,
+pub struct CorsPolicy {
+    origins: Vec<OriginPattern>,
     headers: Vec<String>,
     any_header: bool,
     exposed: Option<HeaderValue>,
@@ -49,12 +49,12 @@ pub enum CorsError {
 
 /// An origin, in which one `*` matches any string.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Pattern {
+struct OriginPattern {
     head: String,
     tail: Option<String>,
 }
 
-impl Pattern {
+impl OriginPattern {
     fn new(text: &str) -> Self {
         let text = text.to_ascii_lowercase();
         match text.split_once('*') {
@@ -81,7 +81,7 @@ impl Pattern {
     }
 }
 
-impl Cors {
+impl CorsPolicy {
     /// Creates a policy for the given origins. Without origins, no cross-origin request is allowed.
     ///
     /// # Errors
@@ -106,7 +106,10 @@ impl Cors {
         };
         let exposed = (!exposed.is_empty()).then(|| HeaderValue::try_from(exposed.join(", ")));
         Ok(Self {
-            origins: origins.iter().map(|origin| Pattern::new(origin)).collect(),
+            origins: origins
+                .iter()
+                .map(|origin| OriginPattern::new(origin))
+                .collect(),
             any_header: headers.iter().any(|name| name == "*"),
             headers: headers
                 .iter()
@@ -204,14 +207,14 @@ impl Cors {
 mod tests {
     use super::*;
 
-    fn cors(origins: &[&str], headers: &[&str]) -> Cors {
+    fn cors(origins: &[&str], headers: &[&str]) -> CorsPolicy {
         let owned = |names: &[&str]| {
             names
                 .iter()
                 .map(|&name| name.to_owned())
                 .collect::<Vec<_>>()
         };
-        Cors::new(&owned(origins), &owned(headers), &owned(&["X-Trace"]), 600).unwrap()
+        CorsPolicy::new(&owned(origins), &owned(headers), &owned(&["X-Trace"]), 600).unwrap()
     }
 
     fn request(origin: &str, method: &str, headers: &str) -> HeaderMap {

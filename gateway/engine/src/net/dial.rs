@@ -31,7 +31,7 @@ use tokio_rustls::TlsConnector;
 use tower::Service;
 
 use super::{
-    proxy::{Proxy, Route},
+    proxy::{ProxyConfig, ProxyServer},
     service::AnyError,
     tls::{ClientTls, TlsError},
     url::{bare, with_port},
@@ -57,7 +57,7 @@ pub struct Settings {
     /// TLS settings. Without them, `https` destinations fail.
     pub tls: Option<Arc<ClientTls>>,
     /// The proxy configuration.
-    pub proxy: Option<Proxy>,
+    pub proxy: Option<ProxyConfig>,
     /// Headers for the proxy's CONNECT request.
     pub proxy_headers: HeaderMap,
     /// Whether unencrypted connections are tunnelled too, because they do not use HTTP/1.1.
@@ -161,7 +161,7 @@ impl Dialer {
     }
 
     /// Returns the proxy for a destination.
-    pub fn route(&self, destination: &Uri) -> Option<Route> {
+    pub fn route(&self, destination: &Uri) -> Option<ProxyServer> {
         let proxy = self.settings.proxy.as_ref()?;
         if self.settings.always_tunnel {
             proxy.tunnel(destination)
@@ -179,7 +179,7 @@ impl Dialer {
         &self,
         destination: &Uri,
         address: Option<SocketAddr>,
-    ) -> Result<Stream, DialError> {
+    ) -> Result<DialedStream, DialError> {
         let connected = timeout(DIAL_TIMEOUT, self.connect(destination, address)).await;
         let connected = connected.unwrap_or(Err(ConnectError::Timeout));
         connected.map_err(|source| DialError {
@@ -214,10 +214,11 @@ impl Dialer {
         &self,
         destination: &Uri,
         address: Option<SocketAddr>,
-    ) -> Result<Stream, ConnectError> {
+    ) -> Result<DialedStream, ConnectError> {
         let permit = self.permit(destination).await;
         let route = self.route(destination);
-        let forwards = |route: &Route| route.forwards(destination) && !self.settings.always_tunnel;
+        let forwards =
+            |route: &ProxyServer| route.forwards(destination) && !self.settings.always_tunnel;
         let is_proxied = route.as_ref().is_some_and(forwards);
         let (io, address) = match (route, address) {
             (Some(route), _) if is_proxied => (self.reach_proxy(&route.address).await?, None),
@@ -239,7 +240,7 @@ impl Dialer {
             }
             None => (io, false),
         };
-        Ok(Stream {
+        Ok(DialedStream {
             io: self.buffer(io),
             address,
             tls,
@@ -292,7 +293,7 @@ impl Dialer {
         }
     }
 
-    async fn tunnel(&self, route: &Route, destination: &Uri) -> Result<Io, ConnectError> {
+    async fn tunnel(&self, route: &ProxyServer, destination: &Uri) -> Result<Io, ConnectError> {
         let failed = |error: ConnectError| error.at_proxy(&route.address);
         // The port must be explicit, because the tunnel would default to 443.
         let destination = with_port(destination).ok_or_else(|| failed(ConnectError::NoHost))?;
@@ -393,7 +394,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
 type Io = Box<dyn ReadWrite>;
 
 /// A connection, encrypted or not, direct or through a proxy.
-pub struct Stream {
+pub struct DialedStream {
     io: Io,
     address: Option<SocketAddr>,
     tls: Option<Arc<ClientConfig>>,
@@ -402,7 +403,7 @@ pub struct Stream {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Stream {
+impl DialedStream {
     /// The peer's address, or `None` if the peer is a proxy.
     pub fn address(&self) -> Option<SocketAddr> {
         self.address
@@ -424,7 +425,7 @@ impl Stream {
     }
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for DialedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -434,7 +435,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for DialedStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

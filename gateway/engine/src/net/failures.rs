@@ -18,13 +18,13 @@ const FAILURES_MAX: u32 = 2;
 
 /// The number of consecutive failures on a connection.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Failures(Arc<AtomicU32>);
+pub(super) struct FailureCounter(Arc<AtomicU32>);
 
 /// A request in flight on a multiplexed connection. Dropping it without a response counts as a
 /// failure.
-pub(super) struct Attempt(Option<Failures>);
+pub(super) struct Attempt(Option<FailureCounter>);
 
-impl Failures {
+impl FailureCounter {
     /// Records a response.
     pub(super) fn count(&self, is_failure: bool) {
         if is_failure {

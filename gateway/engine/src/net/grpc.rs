@@ -17,8 +17,8 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
 use super::{
-    body::{self, Admit, BodyBuffer, Pace},
-    share::Share,
+    body::{self, Admit, BodyBuffer, PacedBodyReader},
+    reservation::RequestReservation,
 };
 use crate::batch::{Codec, Refusal, RefusalKind};
 
@@ -47,7 +47,7 @@ const MESSAGE_MAX: usize = 1024;
 
 /// One message of a call, in its wire encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Message {
+pub struct GrpcMessage {
     /// Whether it is compressed with the codec in `grpc-encoding`.
     pub compressed: bool,
     /// The message without its prefix.
@@ -56,7 +56,7 @@ pub struct Message {
 
 /// Why a message could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Error {
+pub enum GrpcError {
     /// The body could not be read, or the message exceeds the size limit.
     Body(body::BodyError),
     /// The stream ended before the first message.
@@ -65,13 +65,13 @@ pub enum Error {
     Malformed(&'static str),
 }
 
-impl From<body::BodyError> for Error {
+impl From<body::BodyError> for GrpcError {
     fn from(error: body::BodyError) -> Self {
         Self::Body(error)
     }
 }
 
-impl std::fmt::Display for Error {
+impl std::fmt::Display for GrpcError {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Body(error) => error.fmt(formatter),
@@ -81,10 +81,10 @@ impl std::fmt::Display for Error {
     }
 }
 
-impl std::error::Error for Error {}
+impl std::error::Error for GrpcError {}
 
 /// Prepends the prefix to a message.
-pub fn frame(message: &Message) -> Bytes {
+pub fn frame(message: &GrpcMessage) -> Bytes {
     let mut framed = BytesMut::with_capacity(PREFIX + message.bytes.len());
     framed.put_u8(u8::from(message.compressed));
     framed.put_u32(u32::try_from(message.bytes.len()).expect("no message reaches 4 GiB"));
@@ -97,12 +97,12 @@ pub fn frame(message: &Message) -> Bytes {
 /// # Errors
 /// If there is not exactly one message, if it exceeds `limit`, or if `admit` fails.
 pub async fn read<B: Body<Data = Bytes> + Unpin>(
-    body: &mut Pace<B>,
+    body: &mut PacedBodyReader<B>,
     limit: u64,
     admit: Admit<'_>,
-) -> Result<Message, Error> {
+) -> Result<GrpcMessage, GrpcError> {
     let (message, _) = read_with_trailers(body, limit, admit).await?;
-    message.ok_or(Error::Missing)
+    message.ok_or(GrpcError::Missing)
 }
 
 /// Reads a client's request message, and returns it with its compression. `codec` is the call's
@@ -110,14 +110,14 @@ pub async fn read<B: Body<Data = Bytes> + Unpin>(
 ///
 /// # Errors
 /// The refusal for the client.
-pub async fn take<B: Body<Data = Bytes> + Unpin>(
-    body: &mut Pace<B>,
+pub async fn read_message<B: Body<Data = Bytes> + Unpin>(
+    body: &mut PacedBodyReader<B>,
     codec: Codec,
     limit: u64,
-    share: &mut Share,
+    share: &mut RequestReservation,
 ) -> Result<(Codec, Bytes), Refusal> {
     let capped = share.cap(limit);
-    let message = read(body, capped, &mut |bytes| share.take(bytes)).await;
+    let message = read(body, capped, &mut |bytes| share.try_grow(bytes)).await;
     match message {
         Ok(message) if !message.compressed => Ok((Codec::Identity, message.bytes)),
         Ok(_) if codec == Codec::Identity => {
@@ -125,16 +125,16 @@ pub async fn take<B: Body<Data = Bytes> + Unpin>(
             Err(Refusal::invalid("malformed", text))
         }
         Ok(message) => Ok((codec, message.bytes)),
-        Err(Error::Body(error)) => Err(share.read_failed(error, limit)),
+        Err(GrpcError::Body(error)) => Err(share.read_failed(error, limit)),
         Err(error) => Err(Refusal::invalid("malformed", error.to_string())),
     }
 }
 
 async fn read_with_trailers<B: Body<Data = Bytes> + Unpin>(
-    body: &mut Pace<B>,
+    body: &mut PacedBodyReader<B>,
     limit: u64,
     admit: Admit<'_>,
-) -> Result<(Option<Message>, HeaderMap), Error> {
+) -> Result<(Option<GrpcMessage>, HeaderMap), GrpcError> {
     let mut buffer = BodyBuffer::default();
     let (mut prefix, mut prefix_length) = ([0; PREFIX], 0);
     let mut expected: Option<(bool, usize)> = None;
@@ -173,20 +173,22 @@ async fn read_with_trailers<B: Body<Data = Bytes> + Unpin>(
             }
             buffer.freeze()
         };
-        return finish(body, Message { compressed, bytes }).await;
+        return finish(body, GrpcMessage { compressed, bytes }).await;
     }
     if prefix_length > 0 {
-        return Err(Error::Malformed("call ends in the middle of its message"));
+        return Err(GrpcError::Malformed(
+            "call ends in the middle of its message",
+        ));
     }
     Ok((None, trailers))
 }
 
-const MORE_THAN_ONE: Error = Error::Malformed("unary call has more than one message");
+const MORE_THAN_ONE: GrpcError = GrpcError::Malformed("unary call has more than one message");
 
 async fn finish<B: Body<Data = Bytes> + Unpin>(
-    body: &mut Pace<B>,
-    message: Message,
-) -> Result<(Option<Message>, HeaderMap), Error> {
+    body: &mut PacedBodyReader<B>,
+    message: GrpcMessage,
+) -> Result<(Option<GrpcMessage>, HeaderMap), GrpcError> {
     let mut trailers = HeaderMap::new();
     while let Some(frame) = body.frame().await? {
         match frame.into_data() {
@@ -199,12 +201,12 @@ async fn finish<B: Body<Data = Bytes> + Unpin>(
 }
 
 /// Parses the compression flag and the length, and rejects an oversized message before it is read.
-fn parse_prefix(bytes: &[u8], limit: u64) -> Result<(bool, usize), Error> {
+fn parse_prefix(bytes: &[u8], limit: u64) -> Result<(bool, usize), GrpcError> {
     let Some((&flag, rest)) = bytes.split_first() else {
-        return Err(Error::Missing);
+        return Err(GrpcError::Missing);
     };
     let Some((length, _)) = rest.split_first_chunk() else {
-        return Err(Error::Missing);
+        return Err(GrpcError::Missing);
     };
     let length = u32::from_be_bytes(*length);
     if u64::from(length) > limit {
@@ -212,18 +214,20 @@ fn parse_prefix(bytes: &[u8], limit: u64) -> Result<(bool, usize), Error> {
     }
     match flag {
         0 | 1 => Ok((flag == 1, length as usize)),
-        _ => Err(Error::Malformed("message has an unknown compression flag")),
+        _ => Err(GrpcError::Malformed(
+            "message has an unknown compression flag",
+        )),
     }
 }
 
 /// A response body: at most one message, then the trailers.
 #[derive(Debug, Default)]
-pub struct Reply {
+pub struct GrpcResponseBody {
     pub(super) message: Option<Bytes>,
     pub(super) trailers: Option<HeaderMap>,
 }
 
-impl Body for Reply {
+impl Body for GrpcResponseBody {
     type Data = Bytes;
     type Error = std::convert::Infallible;
 
@@ -251,10 +255,10 @@ impl Body for Reply {
 
 /// Builds a successful response. The message already has its prefix, so that constant responses are
 /// framed only once.
-pub fn succeed(framed: Bytes) -> Response<Reply> {
+pub fn succeed(framed: Bytes) -> Response<GrpcResponseBody> {
     let mut trailers = HeaderMap::with_capacity(1);
     trailers.insert(STATUS, HeaderValue::from_static("0"));
-    let mut response = Response::new(Reply {
+    let mut response = Response::new(GrpcResponseBody {
         message: Some(framed),
         trailers: Some(trailers),
     });
@@ -265,7 +269,7 @@ pub fn succeed(framed: Bytes) -> Response<Reply> {
 }
 
 /// Builds a trailers-only response.
-pub fn refuse(status: Status) -> Response<Reply> {
+pub fn refuse(status: Status) -> Response<GrpcResponseBody> {
     status.into_http()
 }
 
@@ -307,8 +311,8 @@ pub fn shorten(message: &str) -> &str {
 ///
 /// # Errors
 /// If it is not one to eight digits followed by a unit.
-pub fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Error> {
-    const INVALID: Error = Error::Malformed("grpc-timeout is not a number and a unit");
+pub fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, GrpcError> {
+    const INVALID: GrpcError = GrpcError::Malformed("grpc-timeout is not a number and a unit");
     let Some(value) = headers.get(TIMEOUT) else {
         return Ok(None);
     };
@@ -343,7 +347,7 @@ pub async fn answer<B: Body<Data = Bytes> + Unpin>(
     response: Response<B>,
     limit: u64,
     timeout: Option<Duration>,
-) -> Result<Message, Status> {
+) -> Result<GrpcMessage, Status> {
     let (head, body) = response.into_parts();
     if let Some(status) = Status::from_header_map(&head.headers) {
         return Err(if status.code() == Code::Ok {
@@ -356,11 +360,11 @@ pub async fn answer<B: Body<Data = Bytes> + Unpin>(
         return Err(from_http(head.status));
     }
     // A server may send its headers long before the message.
-    let mut body = Pace::patient(body, timeout);
+    let mut body = PacedBodyReader::patient(body, timeout);
     let answer = match read_with_trailers(&mut body, limit, &mut |_| Ok(())).await {
         // The status follows the message. A success must be reported even if its message is lost,
         // because a retry would duplicate the data.
-        Err(Error::Body(body::BodyError::TooLarge { limit })) => {
+        Err(GrpcError::Body(body::BodyError::TooLarge { limit })) => {
             tracing::warn!(
                 limit,
                 "gRPC response exceeds the size limit; ignoring its message"
@@ -383,15 +387,15 @@ pub async fn answer<B: Body<Data = Bytes> + Unpin>(
 
 /// Skips to the trailers, and returns them with an empty message.
 async fn skip<B: Body<Data = Bytes> + Unpin>(
-    body: &mut Pace<B>,
-) -> Result<(Option<Message>, HeaderMap), Error> {
+    body: &mut PacedBodyReader<B>,
+) -> Result<(Option<GrpcMessage>, HeaderMap), GrpcError> {
     let mut trailers = HeaderMap::new();
     while let Some(frame) = body.frame().await? {
         if let Ok(found) = frame.into_trailers() {
             trailers = found;
         }
     }
-    let empty = Message {
+    let empty = GrpcMessage {
         compressed: false,
         bytes: Bytes::new(),
     };
@@ -450,14 +454,19 @@ mod tests {
         )
     }
 
-    async fn read_chunks(chunks: &[&[u8]], limit: u64) -> Result<Message, Error> {
-        read(&mut Pace::new(data(chunks), None), limit, &mut |_| Ok(())).await
+    async fn read_chunks(chunks: &[&[u8]], limit: u64) -> Result<GrpcMessage, GrpcError> {
+        read(
+            &mut PacedBodyReader::new(data(chunks), None),
+            limit,
+            &mut |_| Ok(()),
+        )
+        .await
     }
 
     #[tokio::test]
     async fn message_can_be_split_at_any_byte() {
         for compressed in [false, true] {
-            let message = Message {
+            let message = GrpcMessage {
                 compressed,
                 bytes: Bytes::from_static(b"hello"),
             };
@@ -473,7 +482,7 @@ mod tests {
             let bytes: Vec<_> = framed.chunks(1).collect();
             assert_eq!(read_chunks(&bytes, 5).await, Ok(message));
         }
-        let empty = Message {
+        let empty = GrpcMessage {
             compressed: false,
             bytes: Bytes::new(),
         };
@@ -482,9 +491,9 @@ mod tests {
 
     #[tokio::test]
     async fn invalid_framing_is_reported() {
-        let malformed = |what| Err(Error::Malformed(what));
+        let malformed = |what| Err(GrpcError::Malformed(what));
         let cut = malformed("call ends in the middle of its message");
-        assert_eq!(read_chunks(&[], 9).await, Err(Error::Missing));
+        assert_eq!(read_chunks(&[], 9).await, Err(GrpcError::Missing));
         assert_eq!(read_chunks(&[b"\0\0\0"], 9).await, cut);
         assert_eq!(read_chunks(&[b"\0\0\0\0\x03ab"], 9).await, cut);
         assert_eq!(
@@ -501,16 +510,19 @@ mod tests {
 
     #[tokio::test]
     async fn oversized_message_is_refused_without_reserving_memory() {
-        let too_large = Err(Error::Body(body::BodyError::TooLarge { limit: 9 }));
+        let too_large = Err(GrpcError::Body(body::BodyError::TooLarge { limit: 9 }));
         for chunks in [&[&b"\0\xff\xff\xff\xff"[..]][..], &[b"\0\0", b"\0\0\x0a"]] {
             let mut admit = |_| panic!("reserved memory");
-            let answer = read(&mut Pace::new(data(chunks), None), 9, &mut admit).await;
+            let answer = read(&mut PacedBodyReader::new(data(chunks), None), 9, &mut admit).await;
             assert_eq!(answer, too_large);
         }
         let none = BudgetExhausted { wanted: 2, free: 0 };
-        let mut body = Pace::new(data(&[b"\0\0\0\0\x02ab"]), None);
+        let mut body = PacedBodyReader::new(data(&[b"\0\0\0\0\x02ab"]), None);
         let answer = read(&mut body, 9, &mut |_| Err(none)).await;
-        assert_eq!(answer, Err(Error::Body(body::BodyError::Exhausted(none))));
+        assert_eq!(
+            answer,
+            Err(GrpcError::Body(body::BodyError::Exhausted(none)))
+        );
     }
 
     #[test]
@@ -615,7 +627,7 @@ mod tests {
 
     #[tokio::test]
     async fn server_replies_round_trip() {
-        let framed = frame(&Message {
+        let framed = frame(&GrpcMessage {
             compressed: false,
             bytes: Bytes::from_static(b"ab"),
         });
@@ -634,7 +646,7 @@ mod tests {
         let frames = [Ok::<_, std::io::Error>(Frame::data(Bytes::from_static(
             b"\0\x01\0\0\0abc",
         )))];
-        let mut body = Pace::new(
+        let mut body = PacedBodyReader::new(
             http_body_util::StreamBody::new(futures::stream::iter(frames)),
             None,
         );

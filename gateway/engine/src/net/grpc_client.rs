@@ -24,8 +24,8 @@ use super::{
     dial::sentence,
     failures::is_grpc_server_specific,
     grpc,
-    parts::Parts,
-    peers::{self, Peers},
+    parts::BufferChain,
+    peers::{self, BackendAddresses},
 };
 use crate::{batch::Codec, boxed};
 
@@ -42,20 +42,20 @@ const READY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A gRPC backend. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Channel {
-    shared: Arc<Shared>,
+pub struct GrpcChannel {
+    shared: Arc<ChannelState>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    peers: Peers,
+struct ChannelState {
+    peers: BackendAddresses,
     base: Uri,
     wait_for_ready: bool,
 }
 
 /// One call.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct OutgoingCall {
     /// `/package.Service/Method`.
     pub path: PathAndQuery,
     /// How the message is compressed.
@@ -70,26 +70,26 @@ pub struct Call {
 
 /// Why a call failed.
 #[derive(Clone, Debug)]
-pub enum Fault {
+pub enum CallError {
     /// The backend returned an error status.
     Status(Box<Status>),
     /// The backend was unreachable or did not respond.
     NoAnswer(NoResponseError),
 }
 
-impl From<Status> for Fault {
+impl From<Status> for CallError {
     fn from(status: Status) -> Self {
         Self::Status(Box::new(status))
     }
 }
 
-impl From<NoResponseError> for Fault {
+impl From<NoResponseError> for CallError {
     fn from(error: NoResponseError) -> Self {
         Self::NoAnswer(error)
     }
 }
 
-impl Fault {
+impl CallError {
     fn lost(error: hyper::Error) -> Self {
         // Parsed as a frame header, "HTTP/1.1 400" declares a length of four megabytes.
         let advice = if sentence(&error).contains("frame with invalid size") {
@@ -102,12 +102,12 @@ impl Fault {
     }
 }
 
-impl Channel {
+impl GrpcChannel {
     /// Creates a channel that connects on demand. `authority` overrides the `:authority` header.
     /// With `wait_for_ready`, a call waits for a connection until its timeout instead of failing
     /// after the first attempt.
     pub fn new(
-        settings: peers::Settings,
+        settings: peers::PeerSettings,
         authority: Option<Authority>,
         wait_for_ready: bool,
     ) -> Self {
@@ -115,9 +115,9 @@ impl Channel {
         parts.authority = authority.or(parts.authority);
         parts.path_and_query = Some(PathAndQuery::from_static("/"));
         let base = Uri::from_parts(parts).unwrap_or_else(|_| settings.destination.clone());
-        let peers = Peers::new(settings);
+        let peers = BackendAddresses::new(settings);
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(ChannelState {
                 peers,
                 base,
                 wait_for_ready,
@@ -130,14 +130,14 @@ impl Channel {
     /// # Errors
     /// The backend's status, or the reason why there is none.
     #[boxed]
-    pub async fn unary(&self, call: Call) -> Result<Bytes, Fault> {
+    pub async fn unary(&self, call: OutgoingCall) -> Result<Bytes, CallError> {
         let limit = call.timeout;
         timeout(limit, self.exchange(call))
             .await
             .unwrap_or_else(|_| Err(NoResponseError::timeout(&self.shared.base, limit).into()))
     }
 
-    async fn exchange(&self, call: Call) -> Result<Bytes, Fault> {
+    async fn exchange(&self, call: OutgoingCall) -> Result<Bytes, CallError> {
         let mut request = self.request(call)?;
         let mut hand_overs = 0;
         let (response, lease, attempt, _registered) = loop {
@@ -148,7 +148,7 @@ impl Channel {
                 Ok(response) => break (response, lease, attempt, registered),
                 Err(mut error) => match error.take_message() {
                     Some(unsent) if hand_overs < HAND_OVERS => request = unsent,
-                    _ => return Err(Fault::lost(error.into_error())),
+                    _ => return Err(CallError::lost(error.into_error())),
                 },
             }
             hand_overs += 1;
@@ -164,7 +164,7 @@ impl Channel {
         Ok(plain(message, encoding))
     }
 
-    async fn lease(&self) -> Result<peers::Lease, Fault> {
+    async fn lease(&self) -> Result<peers::CallLease, CallError> {
         loop {
             match self.shared.peers.lease().await {
                 Ok(lease) => return Ok(lease),
@@ -174,8 +174,8 @@ impl Channel {
         }
     }
 
-    fn request(&self, call: Call) -> Result<Request<Message>, NoResponseError> {
-        let message = Message::new(call.codec, call.message)?;
+    fn request(&self, call: OutgoingCall) -> Result<Request<GrpcRequestBody>, NoResponseError> {
+        let message = GrpcRequestBody::new(call.codec, call.message)?;
         let mut parts = self.shared.base.clone().into_parts();
         parts.path_and_query = Some(call.path);
         let uri = Uri::from_parts(parts).map_err(NoResponseError::invalid_request)?;
@@ -218,7 +218,7 @@ fn timeout_header(limit: Duration) -> HeaderValue {
 
 /// Decompresses a response message. The call has succeeded, so an unreadable message is treated as
 /// empty.
-fn plain(message: grpc::Message, encoding: Option<HeaderValue>) -> Bytes {
+fn plain(message: grpc::GrpcMessage, encoding: Option<HeaderValue>) -> Bytes {
     if !message.compressed {
         return message.bytes;
     }
@@ -235,24 +235,24 @@ fn plain(message: grpc::Message, encoding: Option<HeaderValue>) -> Bytes {
 
 /// A request body: the five-byte prefix and the message, as one frame.
 #[derive(Debug)]
-pub struct Message(Parts);
+pub struct GrpcRequestBody(BufferChain);
 
-impl Message {
+impl GrpcRequestBody {
     fn new(codec: Codec, message: Vec<Bytes>) -> Result<Self, NoResponseError> {
         let length = u32::try_from(message.iter().map(Bytes::len).sum::<usize>());
         let length = length.map_err(|_| {
             NoResponseError::invalid_request("a gRPC message cannot be longer than 4 GiB")
         })?;
         let flag = u8::from(codec != Codec::Identity);
-        let mut parts = Parts::default();
+        let mut parts = BufferChain::default();
         parts.push([flag].into_iter().chain(length.to_be_bytes()).collect());
         message.into_iter().for_each(|part| parts.push(part));
         Ok(Self(parts))
     }
 }
 
-impl Body for Message {
-    type Data = Parts;
+impl Body for GrpcRequestBody {
+    type Data = BufferChain;
     type Error = std::convert::Infallible;
 
     fn poll_frame(
@@ -310,15 +310,15 @@ mod tests {
 
     #[tokio::test]
     async fn unresponsive_connection_is_replaced() {
-        let settings = peers::Settings {
+        let settings = peers::PeerSettings {
             destination: listen().await,
             dial: dial::Settings::default(),
-            balancing: peers::Balancing::PickFirst,
+            balancing: peers::BalancingPolicy::PickFirst,
             pings: None,
             send_buffer_bytes: 1024,
         };
-        let channel = Channel::new(settings, None, false);
-        let call = Call {
+        let channel = GrpcChannel::new(settings, None, false);
+        let call = OutgoingCall {
             path: PathAndQuery::from_static("/a.B/C"),
             codec: Codec::Identity,
             message: Vec::new(),
@@ -327,7 +327,7 @@ mod tests {
         };
         // On a busy host the first call can time out before it has a connection.
         for _ in 0..10 {
-            if let Err(Fault::Status(status)) = channel.unary(call.clone()).await {
+            if let Err(CallError::Status(status)) = channel.unary(call.clone()).await {
                 assert_eq!(status.code(), tonic::Code::FailedPrecondition);
                 return;
             }

@@ -23,8 +23,8 @@ use hyper::rt::Executor;
 
 use super::{
     activity::{ConnectionActivity, InFlight},
-    body::Pace,
-    grpc::Reply,
+    body::PacedBodyReader,
+    grpc::GrpcResponseBody,
     keepalive::KeepalivePinger,
     large_frames::FRAME_MAX,
     server::{
@@ -34,14 +34,17 @@ use super::{
 };
 
 /// The methods of a server.
-pub trait Service: Send + Sync + 'static {
+pub trait GrpcMethodService: Send + Sync + 'static {
     /// Handles a call. The future is dropped if the client cancels.
-    fn answer(&self, call: &mut Call) -> impl Future<Output = Response<Reply>> + Send;
+    fn answer(
+        &self,
+        call: &mut IncomingCall,
+    ) -> impl Future<Output = Response<GrpcResponseBody>> + Send;
 }
 
 /// An incoming call.
 #[derive(Debug)]
-pub struct Call {
+pub struct IncomingCall {
     /// The method and metadata.
     pub head: Parts,
     /// The client's IP address, if it has one.
@@ -50,10 +53,10 @@ pub struct Call {
     connection: Arc<ConnectionActivity>,
 }
 
-impl Call {
+impl IncomingCall {
     /// Returns the request body, which fails if it arrives too slowly.
-    pub fn body(&mut self) -> Pace<&mut CallBody> {
-        Pace::sharing(&mut self.body, self.connection.clone())
+    pub fn body(&mut self) -> PacedBodyReader<&mut CallBody> {
+        PacedBodyReader::sharing(&mut self.body, self.connection.clone())
     }
 }
 
@@ -81,16 +84,16 @@ impl Body for CallBody {
 pub(super) trait AnyService: Send + Sync {
     fn handle(
         self: Arc<Self>,
-        call: Call,
+        call: IncomingCall,
         respond: SendResponse<Bytes>,
         in_flight: InFlight,
     ) -> BoxFuture<'static, ()>;
 }
 
-impl<S: Service> AnyService for S {
+impl<S: GrpcMethodService> AnyService for S {
     fn handle(
         self: Arc<Self>,
-        mut call: Call,
+        mut call: IncomingCall,
         mut respond: SendResponse<Bytes>,
         in_flight: InFlight,
     ) -> BoxFuture<'static, ()> {
@@ -113,7 +116,10 @@ impl<S: Service> AnyService for S {
 
 /// h2 buffers what exceeds the client's flow-control window, and the stream counts towards the
 /// limit until it is sent.
-fn send(respond: &mut SendResponse<Bytes>, response: Response<Reply>) -> Result<(), h2::Error> {
+fn send(
+    respond: &mut SendResponse<Bytes>,
+    response: Response<GrpcResponseBody>,
+) -> Result<(), h2::Error> {
     let (head, reply) = response.into_parts();
     let mut stream =
         respond.send_response(Response::from_parts(head, ()), reply.is_end_stream())?;
@@ -206,7 +212,7 @@ impl Future for GrpcConnection<'_> {
                 return Poll::Ready(Ok(()));
             };
             let (head, body) = request.into_parts();
-            let call = Call {
+            let call = IncomingCall {
                 head,
                 body: CallBody(body),
                 client: this.client,

@@ -143,7 +143,7 @@ impl fmt::Display for Address {
 /// The process's listening sockets. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Listeners {
-    slots: Arc<Mutex<HashMap<Address, Slot>>>,
+    slots: Arc<Mutex<HashMap<Address, ListenerSlot>>>,
     keep_open: Duration,
     handover: Duration,
     /// Whether the process is shutting down.
@@ -164,11 +164,11 @@ impl Default for Listeners {
 }
 
 #[derive(Debug)]
-enum Slot {
+enum ListenerSlot {
     /// In use by a server.
     Taken,
     /// Waiting for the next server, until the task closes it.
-    Idle(Socket, AbortOnDropHandle<()>),
+    Idle(BoundSocket, AbortOnDropHandle<()>),
 }
 
 impl Listeners {
@@ -189,7 +189,7 @@ impl Listeners {
     pub async fn open(&self, address: &Address) -> Result<Listener, ListenError> {
         let patience = Instant::now() + self.handover;
         let kept = loop {
-            match self.take(address) {
+            match self.claim(address) {
                 Err(_) if Instant::now() < patience => sleep(RETRY_INTERVAL).await,
                 taken => break taken?,
             }
@@ -202,7 +202,7 @@ impl Listeners {
             registry,
         };
         while listener.socket.is_none() {
-            match Socket::bind(&listener.address).await {
+            match BoundSocket::bind(&listener.address).await {
                 Err(_) if self.make_room(&listener.address, patience) => {
                     sleep(RETRY_INTERVAL).await
                 }
@@ -221,11 +221,11 @@ impl Listeners {
         self.is_closing.store(true, Ordering::Relaxed);
     }
 
-    fn take(&self, address: &Address) -> Result<Option<Socket>, ListenError> {
-        match self.lock().insert(address.clone(), Slot::Taken) {
+    fn claim(&self, address: &Address) -> Result<Option<BoundSocket>, ListenError> {
+        match self.lock().insert(address.clone(), ListenerSlot::Taken) {
             None => Ok(None),
-            Some(Slot::Idle(socket, _)) => Ok(Some(socket)),
-            Some(Slot::Taken) => Err(ListenError::Taken(address.clone())),
+            Some(ListenerSlot::Idle(socket, _)) => Ok(Some(socket)),
+            Some(ListenerSlot::Taken) => Err(ListenError::Taken(address.clone())),
         }
     }
 
@@ -235,14 +235,14 @@ impl Listeners {
         let mut may_work = false;
         self.lock().retain(|address, slot| {
             let is_rival = address != wanted && address.shares_port(wanted);
-            let is_idle = matches!(slot, Slot::Idle(..));
+            let is_idle = matches!(slot, ListenerSlot::Idle(..));
             may_work |= is_rival && (is_idle || Instant::now() < patience);
             !(is_rival && is_idle)
         });
         may_work
     }
 
-    fn give_back(&self, address: Address, socket: Socket) {
+    fn give_back(&self, address: Address, socket: BoundSocket) {
         // Without a runtime the process is exiting, so the socket is closed.
         let runtime = tokio::runtime::Handle::try_current().ok();
         let Some(runtime) = runtime.filter(|_| !self.is_closing.load(Ordering::Relaxed)) else {
@@ -254,18 +254,21 @@ impl Listeners {
         let closer = runtime.spawn(async move {
             sleep(registry.keep_open).await;
             let mut slots = registry.lock();
-            if matches!(slots.get(&waiting), Some(Slot::Idle(_, closer)) if closer.abort_handle().id() == task::id()) {
+            if matches!(slots.get(&waiting), Some(ListenerSlot::Idle(_, closer)) if closer.abort_handle().id() == task::id()) {
                 slots.remove(&waiting);
             }
         });
-        slots.insert(address, Slot::Idle(socket, AbortOnDropHandle::new(closer)));
+        slots.insert(
+            address,
+            ListenerSlot::Idle(socket, AbortOnDropHandle::new(closer)),
+        );
     }
 
     fn forget(&self, address: &Address) {
         self.lock().remove(address);
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Address, Slot>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Address, ListenerSlot>> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -273,7 +276,7 @@ impl Listeners {
 /// The socket of one server. It returns to the registry on drop.
 #[derive(Debug)]
 pub struct Listener {
-    socket: Option<Socket>,
+    socket: Option<BoundSocket>,
     address: Address,
     registry: Listeners,
 }
@@ -283,24 +286,26 @@ impl Listener {
     ///
     /// # Errors
     /// If the kernel fails, usually because of a resource limit. A later call may succeed.
-    pub async fn accept(&self) -> io::Result<Stream> {
+    pub async fn accept(&self) -> io::Result<AcceptedStream> {
         match self.socket() {
-            Socket::Tcp(listener) => {
+            BoundSocket::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
                 // Responses are small and latency matters. If this fails, the connection is already
                 // closed, which the next read reports.
                 let _ = stream.set_nodelay(true);
-                Ok(Stream::Tcp(stream))
+                Ok(AcceptedStream::Tcp(stream))
             }
-            Socket::Unix { listener, .. } => Ok(Stream::Unix(listener.accept().await?.0)),
-            Socket::Udp(_) => Err(io::Error::other("UDP sockets do not accept connections")),
+            BoundSocket::Unix { listener, .. } => {
+                Ok(AcceptedStream::Unix(listener.accept().await?.0))
+            }
+            BoundSocket::Udp(_) => Err(io::Error::other("UDP sockets do not accept connections")),
         }
     }
 
     /// The UDP socket, if this is one.
     pub fn datagrams(&self) -> Option<&UdpSocket> {
         match self.socket() {
-            Socket::Udp(socket) => Some(socket),
+            BoundSocket::Udp(socket) => Some(socket),
             _ => None,
         }
     }
@@ -313,9 +318,9 @@ impl Listener {
     /// The bound address, with the actual port if the configured one is 0. `None` for Unix sockets.
     pub fn local_address(&self) -> Option<SocketAddr> {
         match self.socket() {
-            Socket::Tcp(listener) => listener.local_addr().ok(),
-            Socket::Udp(socket) => socket.local_addr().ok(),
-            Socket::Unix { .. } => None,
+            BoundSocket::Tcp(listener) => listener.local_addr().ok(),
+            BoundSocket::Udp(socket) => socket.local_addr().ok(),
+            BoundSocket::Unix { .. } => None,
         }
     }
 
@@ -323,7 +328,7 @@ impl Listener {
         self.registry.metrics.of(&self.address)
     }
 
-    fn socket(&self) -> &Socket {
+    fn socket(&self) -> &BoundSocket {
         self.socket
             .as_ref()
             .expect("the socket exists until the listener is dropped")
@@ -340,26 +345,26 @@ impl Drop for Listener {
 }
 
 #[derive(Debug)]
-enum Socket {
+enum BoundSocket {
     Tcp(TcpListener),
     Unix {
         listener: UnixListener,
-        _file: Unlink,
+        _file: UnlinkGuard,
     },
     Udp(UdpSocket),
 }
 
 /// Removes the file of a Unix socket on drop.
 #[derive(Debug)]
-struct Unlink(PathBuf);
+struct UnlinkGuard(PathBuf);
 
-impl Drop for Unlink {
+impl Drop for UnlinkGuard {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-impl Socket {
+impl BoundSocket {
     async fn bind(address: &Address) -> Result<Self, ListenError> {
         let failed = |source| ListenError::Bind {
             address: address.clone(),
@@ -381,7 +386,7 @@ impl Socket {
                 let listener = UnixListener::bind(path).map_err(failed)?;
                 Ok(Self::Unix {
                     listener,
-                    _file: Unlink(path.clone()),
+                    _file: UnlinkGuard(path.clone()),
                 })
             }
         }
@@ -487,14 +492,14 @@ fn explain(error: &io::Error) -> String {
 
 /// An accepted connection.
 #[derive(Debug)]
-pub enum Stream {
+pub enum AcceptedStream {
     /// Over TCP.
     Tcp(TcpStream),
     /// Over a Unix socket.
     Unix(UnixStream),
 }
 
-impl Stream {
+impl AcceptedStream {
     /// The peer's IP address, or `None` for a Unix socket.
     pub fn peer(&self) -> Option<IpAddr> {
         self.ends()[0].map(|address| address.ip())
@@ -513,7 +518,7 @@ impl Stream {
     }
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for AcceptedStream {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -526,7 +531,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for AcceptedStream {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -595,7 +600,7 @@ mod tests {
         let (second, ()) = tokio::join!(listeners.open(&next), leaving);
         let second = second.unwrap();
         assert_eq!(second.local_address(), Some(address));
-        let Stream::Tcp(accepted) = second.accept().await.unwrap() else {
+        let AcceptedStream::Tcp(accepted) = second.accept().await.unwrap() else {
             panic!("not TCP")
         };
         assert_eq!(accepted.peer_addr().unwrap(), client.local_addr().unwrap());
@@ -671,7 +676,10 @@ mod tests {
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         let listener = Listeners::default().open(&address).await.unwrap();
         let _client = UnixStream::connect(&path).await.unwrap();
-        assert!(matches!(listener.accept().await, Ok(Stream::Unix(_))));
+        assert!(matches!(
+            listener.accept().await,
+            Ok(AcceptedStream::Unix(_))
+        ));
         let error = Listeners::default()
             .open(&address)
             .await

@@ -13,20 +13,20 @@ const SHARED_MIN: usize = 8 << 10;
 
 /// A sequence of buffers that is read as one.
 #[derive(Debug, Default)]
-pub struct Parts {
+pub struct BufferChain {
     /// The buffers, none of which is empty.
     parts: VecDeque<Bytes>,
     length: usize,
 }
 
-impl Parts {
+impl BufferChain {
     pub(super) fn push(&mut self, part: Bytes) {
         self.length += part.len();
         self.parts.extend((!part.is_empty()).then_some(part));
     }
 }
 
-impl Buf for Parts {
+impl Buf for BufferChain {
     fn remaining(&self) -> usize {
         self.length
     }
@@ -56,16 +56,16 @@ impl Buf for Parts {
 /// The large buffers of a connection's messages, by memory address. h2 only passes slices to the
 /// stream, and this lets the stream recover a reference-counted buffer instead of copying.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Registry(Arc<Mutex<BTreeMap<usize, Bytes>>>);
+pub(super) struct BufferRegistry(Arc<Mutex<BTreeMap<usize, Bytes>>>);
 
 /// Keeps buffers registered until it is dropped.
 pub(super) struct RegisteredBuffer {
-    registry: Registry,
+    registry: BufferRegistry,
     addresses: Vec<usize>,
 }
 
-impl Registry {
-    pub(super) fn register(&self, message: &Parts) -> RegisteredBuffer {
+impl BufferRegistry {
+    pub(super) fn register(&self, message: &BufferChain) -> RegisteredBuffer {
         let large = message.parts.iter().filter(|part| part.len() >= SHARED_MIN);
         let enter = |part: &Bytes| {
             self.parts().insert(part.as_ptr().addr(), part.clone());
@@ -104,8 +104,8 @@ impl Drop for RegisteredBuffer {
 mod tests {
     use super::*;
 
-    fn parts(all: &[Bytes]) -> Parts {
-        let mut parts = Parts::default();
+    fn parts(all: &[Bytes]) -> BufferChain {
+        let mut parts = BufferChain::default();
         all.iter().for_each(|part| parts.push(part.clone()));
         parts
     }
@@ -129,7 +129,10 @@ mod tests {
 
     #[test]
     fn only_slices_of_registered_parts_are_shared() {
-        let (registry, all) = (Registry::default(), Bytes::from(vec![1; 4 * SHARED_MIN]));
+        let (registry, all) = (
+            BufferRegistry::default(),
+            Bytes::from(vec![1; 4 * SHARED_MIN]),
+        );
         let eighths = |from: usize, to: usize| &all[from * SHARED_MIN / 2..to * SHARED_MIN / 2];
         let registered = registry.register(&parts(&[all.slice_ref(eighths(2, 6))]));
         let shared = registry.share(eighths(3, 6)).unwrap();

@@ -26,12 +26,12 @@ use tokio::{
 
 use super::{
     client::{HEADER_BYTES_MAX, NoResponseError},
-    cork::Corked,
+    cork::CorkedStream,
     dial::{self, Dialer},
-    failures::Failures,
-    grpc_client::Message,
-    parts::Registry,
-    subtasks::{Executor, Subtasks},
+    failures::FailureCounter,
+    grpc_client::GrpcRequestBody,
+    parts::BufferRegistry,
+    subtasks::{SubtaskExecutor, Subtasks},
 };
 
 /// The receive window of connections and streams. Responses are small, and the window is memory
@@ -62,7 +62,7 @@ const PING_BACKOFFS_MAX: u32 = 10;
 
 /// How calls are distributed over the addresses of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Balancing {
+pub enum BalancingPolicy {
     /// All calls go to the first reachable address.
     PickFirst,
     /// Each address in turn.
@@ -71,7 +71,7 @@ pub enum Balancing {
 
 /// Keepalive pings, which distinguish an idle connection from a dead one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pings {
+pub struct KeepaliveSettings {
     /// Idle time after which a ping is sent.
     pub interval: Duration,
     /// How long to wait for the response before closing the connection.
@@ -82,27 +82,27 @@ pub struct Pings {
 
 /// Connection and load-balancing settings.
 #[derive(Debug)]
-pub struct Settings {
+pub struct PeerSettings {
     /// Scheme, host and port.
     pub destination: Uri,
     /// How connections are opened.
     pub dial: dial::Settings,
     /// The load-balancing policy.
-    pub balancing: Balancing,
+    pub balancing: BalancingPolicy,
     /// Keepalive settings; `None` disables pings.
-    pub pings: Option<Pings>,
+    pub pings: Option<KeepaliveSettings>,
     /// Bytes of a request that may be buffered while waiting for the backend's flow-control window.
     pub send_buffer_bytes: usize,
 }
 
 /// All addresses of a backend.
 #[derive(Debug)]
-pub(super) struct Peers {
+pub(super) struct BackendAddresses {
     dialer: Dialer,
     destination: Uri,
-    balancing: Balancing,
+    balancing: BalancingPolicy,
     send_buffer_bytes: usize,
-    pings: Option<Pings>,
+    pings: Option<KeepaliveSettings>,
     /// How often the backend has sent `too_many_pings`. Each time doubles the ping interval.
     ping_backoffs: Arc<AtomicU32>,
     turn: AtomicUsize,
@@ -112,35 +112,35 @@ pub(super) struct Peers {
 
 #[derive(Debug, Default)]
 struct ResolvedPeers {
-    peers: Vec<Arc<Peer>>,
+    peers: Vec<Arc<BackendPeer>>,
     resolved: Option<Instant>,
     has_failed_since: bool,
 }
 
 #[derive(Debug)]
-struct Peer {
+struct BackendPeer {
     /// `None` where a proxy resolves the name.
     address: Option<SocketAddr>,
-    connections: Mutex<Vec<Connection>>,
+    connections: Mutex<Vec<PeerConnection>>,
     dialling: tokio::sync::Mutex<()>,
     skipped_until: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
-struct Connection {
-    sender: http2::SendRequest<Message>,
+struct PeerConnection {
+    sender: http2::SendRequest<GrpcRequestBody>,
     /// The reference count is one more than the number of calls in flight.
     calls: Arc<()>,
-    failures: Failures,
-    registry: Registry,
+    failures: FailureCounter,
+    registry: BufferRegistry,
 }
 
 /// A slot for one call on a connection, released on drop.
-pub(super) struct Lease {
-    pub(super) sender: http2::SendRequest<Message>,
+pub(super) struct CallLease {
+    pub(super) sender: http2::SendRequest<GrpcRequestBody>,
     /// The connection's consecutive failures.
-    pub(super) failures: Failures,
-    pub(super) registry: Registry,
+    pub(super) failures: FailureCounter,
+    pub(super) registry: BufferRegistry,
     _call: Arc<()>,
 }
 
@@ -150,8 +150,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
         .expect("nothing panics while it holds a peer's state")
 }
 
-impl Peers {
-    pub(super) fn new(settings: Settings) -> Self {
+impl BackendAddresses {
+    pub(super) fn new(settings: PeerSettings) -> Self {
         Self {
             dialer: Dialer::new(settings.dial),
             destination: settings.destination,
@@ -166,9 +166,9 @@ impl Peers {
     }
 
     /// A connection for the next call.
-    pub(super) async fn lease(&self) -> Result<Lease, NoResponseError> {
+    pub(super) async fn lease(&self) -> Result<CallLease, NoResponseError> {
         let mut peers = self.peers().await?;
-        if self.balancing == Balancing::RoundRobin {
+        if self.balancing == BalancingPolicy::RoundRobin {
             let turn = self.turn.fetch_add(1, Ordering::Relaxed) % peers.len();
             peers.rotate_left(turn);
         }
@@ -185,7 +185,7 @@ impl Peers {
         Err(failure.expect("a resolved name has at least one peer"))
     }
 
-    async fn lease_from(&self, peer: &Arc<Peer>) -> Result<Lease, NoResponseError> {
+    async fn lease_from(&self, peer: &Arc<BackendPeer>) -> Result<CallLease, NoResponseError> {
         if let Some(lease) = peer.lease(CALLS_PER_CONNECTION) {
             return Ok(lease);
         }
@@ -218,9 +218,12 @@ impl Peers {
         }
     }
 
-    async fn connect(&self, address: Option<SocketAddr>) -> Result<Connection, NoResponseError> {
+    async fn connect(
+        &self,
+        address: Option<SocketAddr>,
+    ) -> Result<PeerConnection, NoResponseError> {
         let stream = self.dialer.dial(&self.destination, address).await?;
-        let (cork, mut subtasks) = (Corked::new(stream), Subtasks::new());
+        let (cork, mut subtasks) = (CorkedStream::new(stream), Subtasks::new());
         let http2 = self.builder(subtasks.executor());
         let shaken = http2.handshake(TokioIo::new(cork.clone())).await;
         let (sender, mut connection) = shaken.map_err(|error| NoResponseError::NoHttp2 {
@@ -251,15 +254,15 @@ impl Peers {
             })
             .await;
         });
-        Ok(Connection {
+        Ok(PeerConnection {
             sender,
             calls: Arc::default(),
-            failures: Failures::default(),
+            failures: FailureCounter::default(),
             registry,
         })
     }
 
-    fn builder(&self, executor: Executor) -> http2::Builder<Executor> {
+    fn builder(&self, executor: SubtaskExecutor) -> http2::Builder<SubtaskExecutor> {
         let mut http2 = http2::Builder::new(executor);
         http2
             .timer(TokioTimer::new())
@@ -282,7 +285,7 @@ impl Peers {
     }
 
     /// Returns the known peers, and resolves the name again if that is due.
-    async fn peers(&self) -> Result<Vec<Arc<Peer>>, NoResponseError> {
+    async fn peers(&self) -> Result<Vec<Arc<BackendPeer>>, NoResponseError> {
         let (peers, is_due) = {
             let known = lock(&self.known);
             (known.peers.clone(), known.is_due())
@@ -357,13 +360,14 @@ impl ResolvedPeers {
     fn replace(&mut self, addresses: Vec<Option<SocketAddr>>) {
         let peer_at = |address| {
             let old = self.peers.iter().find(|peer| peer.address == address);
-            old.cloned().unwrap_or_else(|| Arc::new(Peer::new(address)))
+            old.cloned()
+                .unwrap_or_else(|| Arc::new(BackendPeer::new(address)))
         };
         self.peers = addresses.into_iter().map(peer_at).collect();
     }
 }
 
-impl Peer {
+impl BackendPeer {
     fn new(address: Option<SocketAddr>) -> Self {
         Self {
             address,
@@ -374,7 +378,7 @@ impl Peer {
     }
 
     /// Leases the connection with the fewest calls, if it has fewer than `calls_max`.
-    fn lease(&self, calls_max: usize) -> Option<Lease> {
+    fn lease(&self, calls_max: usize) -> Option<CallLease> {
         let mut connections = lock(&self.connections);
         connections.retain(|connection| {
             !connection.sender.is_closed() && !connection.failures.are_too_many()
@@ -386,13 +390,13 @@ impl Peer {
     }
 }
 
-impl Connection {
+impl PeerConnection {
     fn calls(&self) -> usize {
         Arc::strong_count(&self.calls) - 1
     }
 
-    fn lease(&self) -> Lease {
-        Lease {
+    fn lease(&self) -> CallLease {
+        CallLease {
             sender: self.sender.clone(),
             failures: self.failures.clone(),
             registry: self.registry.clone(),
@@ -420,8 +424,8 @@ mod tests {
         address
     }
 
-    fn peers(balancing: Balancing, addresses: &[SocketAddr]) -> Peers {
-        let peers = Peers::new(Settings {
+    fn peers(balancing: BalancingPolicy, addresses: &[SocketAddr]) -> BackendAddresses {
+        let peers = BackendAddresses::new(PeerSettings {
             destination: Uri::from_static("http://backend:1"),
             dial: dial::Settings::default(),
             balancing,
@@ -436,7 +440,7 @@ mod tests {
     }
 
     /// Connections to each address.
-    fn connections(peers: &Peers) -> Vec<usize> {
+    fn connections(peers: &BackendAddresses) -> Vec<usize> {
         let known = lock(&peers.known);
         known
             .peers
@@ -450,8 +454,8 @@ mod tests {
         let mut tasks = JoinSet::new();
         let addresses = [listen(&mut tasks).await, listen(&mut tasks).await];
         for (balancing, expected) in [
-            (Balancing::RoundRobin, [1, 1]),
-            (Balancing::PickFirst, [1, 0]),
+            (BalancingPolicy::RoundRobin, [1, 1]),
+            (BalancingPolicy::PickFirst, [1, 0]),
         ] {
             let peers = peers(balancing, &addresses);
             for _ in 0..4 {
@@ -470,14 +474,14 @@ mod tests {
             .local_addr()
             .unwrap();
         let there = listen(&mut tasks).await;
-        for balancing in [Balancing::RoundRobin, Balancing::PickFirst] {
+        for balancing in [BalancingPolicy::RoundRobin, BalancingPolicy::PickFirst] {
             let peers = peers(balancing, &[gone, there]);
             for _ in 0..4 {
                 peers.lease().await.unwrap();
             }
             assert_eq!(connections(&peers), [0, 1], "{balancing:?}");
         }
-        let peers = peers(Balancing::RoundRobin, &[gone]);
+        let peers = peers(BalancingPolicy::RoundRobin, &[gone]);
         let error = peers.lease().await.err().unwrap().to_string();
         assert!(
             error.starts_with("cannot connect to backend:1: "),
@@ -488,7 +492,7 @@ mod tests {
     #[tokio::test]
     async fn connections_grow_with_calls_up_to_the_limit() {
         let mut tasks = JoinSet::new();
-        let peers = peers(Balancing::RoundRobin, &[listen(&mut tasks).await]);
+        let peers = peers(BalancingPolicy::RoundRobin, &[listen(&mut tasks).await]);
         let mut leases = Vec::new();
         for calls in 1..=CALLS_PER_CONNECTION * (CONNECTIONS_PER_ADDRESS + 1) {
             leases.push(peers.lease().await.unwrap());
@@ -506,7 +510,7 @@ mod tests {
     async fn remaining_addresses_keep_their_connections() {
         let mut tasks = JoinSet::new();
         let (stays, goes) = (listen(&mut tasks).await, listen(&mut tasks).await);
-        let peers = peers(Balancing::RoundRobin, &[stays, goes]);
+        let peers = peers(BalancingPolicy::RoundRobin, &[stays, goes]);
         for _ in 0..2 {
             peers.lease().await.unwrap();
         }

@@ -10,7 +10,7 @@ use rustls::pki_types::{
 
 /// PEM text, or where to find it.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Pem {
+pub enum PemSource {
     /// A file, read when the TLS configuration is built and at each reload.
     File(PathBuf),
     /// Given in the configuration itself.
@@ -51,13 +51,13 @@ pub enum PemError {
 
 /// File metadata that changes when the file is modified or replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(super) struct FileStamp {
     inode: u64,
     bytes: u64,
     changed: (i64, i64),
 }
 
-impl Pem {
+impl PemSource {
     /// Returns the text, with each line trimmed.
     fn read(&self) -> Result<String, PemError> {
         let text = match self {
@@ -91,12 +91,12 @@ impl Pem {
     }
 
     /// Returns the file's current metadata, or `None` for inline text.
-    pub(super) fn stamp(&self) -> Option<Stamp> {
+    pub(super) fn stamp(&self) -> Option<FileStamp> {
         let Self::File(path) = self else {
             return None;
         };
         let found = std::fs::metadata(path).ok()?;
-        Some(Stamp {
+        Some(FileStamp {
             inode: found.ino(),
             bytes: found.len(),
             changed: (found.ctime(), found.ctime_nsec()),
@@ -165,9 +165,9 @@ fn instead(text: &str) -> String {
     }
 }
 
-impl fmt::Debug for Pem {
+impl fmt::Debug for PemSource {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Pem({})", self.origin())
+        write!(formatter, "PemSource({})", self.origin())
     }
 }
 
@@ -184,7 +184,7 @@ mod tests {
         );
         let indented = all.replace('\n', "\n\t\t");
         for text in [all.clone(), all.replace('\n', "\r\n"), indented] {
-            let pem = Pem::Text(text);
+            let pem = PemSource::Text(text);
             let expected = vec![made.cert.der().clone(); 2];
             assert_eq!(pem.certificates().unwrap(), expected);
             assert_eq!(
@@ -217,7 +217,7 @@ mod tests {
             (String::new(), "it is empty", "it is empty"),
             ("secret".to_owned(), "it is not PEM", "it is not PEM"),
         ] {
-            let pem = Pem::Text(text);
+            let pem = PemSource::Text(text);
             let errors = [
                 pem.key().unwrap_err().to_string(),
                 pem.certificates().unwrap_err().to_string(),
@@ -232,7 +232,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("der");
         std::fs::write(&path, [0x30, 0x82, 1, 2]).unwrap();
-        let error = Pem::File(path).certificates().unwrap_err().to_string();
+        let error = PemSource::File(path)
+            .certificates()
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("binary DER format"), "{error}");
     }
 }

@@ -32,7 +32,7 @@ const GO_AWAY_LINGER: Duration = Duration::from_secs(1);
 
 /// The keepalive enforcement policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Policy {
+pub struct PingPolicy {
     /// Minimum time between two pings.
     pub min_time: Duration,
     /// Whether a client may ping without a call in flight.
@@ -55,7 +55,7 @@ pub struct PingLimited<S> {
 
 impl<S> PingLimited<S> {
     /// Wraps a new connection.
-    pub fn new(stream: S, policy: Option<Policy>, activity: Arc<ConnectionActivity>) -> Self {
+    pub fn new(stream: S, policy: Option<PingPolicy>, activity: Arc<ConnectionActivity>) -> Self {
         Self {
             stream,
             frames: FrameTracker::after(PREFACE),
@@ -287,14 +287,14 @@ impl FrameTracker {
 
 #[derive(Debug)]
 struct PingEnforcer {
-    policy: Policy,
+    policy: PingPolicy,
     last: Option<Instant>,
     answered: u64,
     strikes: u32,
 }
 
 impl PingEnforcer {
-    fn new(policy: Policy) -> Self {
+    fn new(policy: PingPolicy) -> Self {
         Self {
             policy,
             last: None,
@@ -363,7 +363,7 @@ mod tests {
     async fn client_is_not_silent_after_the_preface() {
         for policy in [
             None,
-            Some(Policy {
+            Some(PingPolicy {
                 min_time: Duration::from_secs(60),
                 permit_without_stream: false,
             }),
@@ -383,7 +383,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn excessive_pings_get_goaway() {
-        let policy = Policy {
+        let policy = PingPolicy {
             min_time: Duration::from_secs(60),
             permit_without_stream: true,
         };
@@ -414,7 +414,7 @@ mod tests {
 
     #[tokio::test]
     async fn third_early_ping_is_a_violation() {
-        let policy = Policy {
+        let policy = PingPolicy {
             min_time: Duration::from_secs(60),
             permit_without_stream: false,
         };

@@ -14,7 +14,7 @@ use rustls::{
 use sha2::{Digest, Sha256};
 
 use super::{
-    signatures::Signatures,
+    signatures::SignatureAlgorithms,
     tls::{ClientTls, ServerTls, TlsError},
 };
 
@@ -26,7 +26,7 @@ const PROTOCOL: &[u8] = b"h2";
 
 /// The SHA-256 of a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Fingerprint(pub [u8; 32]);
+pub struct CertificateFingerprint(pub [u8; 32]);
 
 /// This process's certificate and private key. They are generated at startup, and the key is never
 /// stored or sent.
@@ -36,7 +36,7 @@ pub struct Identity {
 }
 
 /// Decides whether a fingerprint is currently trusted.
-pub type TrustedFingerprints = Arc<dyn Fn(Fingerprint) -> bool + Send + Sync>;
+pub type TrustedFingerprints = Arc<dyn Fn(CertificateFingerprint) -> bool + Send + Sync>;
 
 impl Identity {
     /// Generates a self-signed certificate.
@@ -53,8 +53,8 @@ impl Identity {
     }
 
     /// The fingerprint that peers pin.
-    pub fn fingerprint(&self) -> Fingerprint {
-        Fingerprint::of(&self.certificate)
+    pub fn fingerprint(&self) -> CertificateFingerprint {
+        CertificateFingerprint::of(&self.certificate)
     }
 
     /// Returns a server configuration that only accepts trusted clients.
@@ -66,7 +66,7 @@ impl Identity {
         let mut config = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .map_err(TlsError::Rustls)?
-            .with_client_cert_verifier(Pinned::new(provider, trusted))
+            .with_client_cert_verifier(PinnedVerifier::new(provider, trusted))
             .with_single_cert(vec![self.certificate.clone()], self.key())
             .map_err(TlsError::Rustls)?;
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
@@ -83,7 +83,7 @@ impl Identity {
             .with_protocol_versions(&[&TLS13])
             .map_err(TlsError::Rustls)?
             .dangerous()
-            .with_custom_certificate_verifier(Pinned::new(provider, trusted))
+            .with_custom_certificate_verifier(PinnedVerifier::new(provider, trusted))
             .with_client_auth_cert(vec![self.certificate.clone()], self.key())
             .map_err(TlsError::Rustls)?;
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
@@ -101,13 +101,13 @@ impl fmt::Debug for Identity {
     }
 }
 
-impl Fingerprint {
+impl CertificateFingerprint {
     fn of(certificate: &CertificateDer<'_>) -> Self {
         Self(Sha256::digest(certificate).into())
     }
 }
 
-impl fmt::Display for Fingerprint {
+impl fmt::Display for CertificateFingerprint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0
             .iter()
@@ -115,21 +115,21 @@ impl fmt::Display for Fingerprint {
     }
 }
 
-impl fmt::Debug for Fingerprint {
+impl fmt::Debug for CertificateFingerprint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{self}")
     }
 }
 
 /// Verifies client and server certificates by fingerprint.
-struct Pinned {
-    signatures: Signatures,
+struct PinnedVerifier {
+    signatures: SignatureAlgorithms,
     trusted: TrustedFingerprints,
 }
 
-impl Pinned {
+impl PinnedVerifier {
     fn new(provider: Arc<CryptoProvider>, trusted: TrustedFingerprints) -> Arc<Self> {
-        let signatures = Signatures(provider);
+        let signatures = SignatureAlgorithms(provider);
         Arc::new(Self {
             signatures,
             trusted,
@@ -137,7 +137,7 @@ impl Pinned {
     }
 
     fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
-        let fingerprint = Fingerprint::of(certificate);
+        let fingerprint = CertificateFingerprint::of(certificate);
         if (self.trusted)(fingerprint) {
             Ok(())
         } else {
@@ -148,13 +148,13 @@ impl Pinned {
     }
 }
 
-impl fmt::Debug for Pinned {
+impl fmt::Debug for PinnedVerifier {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Pinned")
     }
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -190,7 +190,7 @@ impl ServerCertVerifier for Pinned {
     }
 }
 
-impl ClientCertVerifier for Pinned {
+impl ClientCertVerifier for PinnedVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -41,7 +41,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     client::{HEADER_BYTES_MAX, NoResponseError, Settings},
     dial::{Dialer, sentence},
-    failures::{Failures, is_server_specific},
+    failures::{FailureCounter, is_server_specific},
     url::{bare, without_usual_port},
 };
 
@@ -82,27 +82,27 @@ const HEADERS_MAX: usize = 1000;
 
 /// All connections of a client. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Pool {
-    shared: Arc<Shared>,
+pub(super) struct ConnectionPool {
+    shared: Arc<PoolState>,
 }
 
-struct Shared {
+struct PoolState {
     dialer: Dialer,
     http1: http1::Builder,
     http2: http2::Builder<TokioExecutor>,
     idle_per_host: usize,
     idle_timeout: Option<Duration>,
-    hosts: Mutex<HashMap<Origin, Arc<Host>>>,
+    hosts: Mutex<HashMap<HostOrigin, Arc<PooledHost>>>,
     sweeper: OnceLock<AbortOnDropHandle<()>>,
 }
 
 /// The scheme and authority that identify a host's connections.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Origin(Scheme, Authority);
+struct HostOrigin(Scheme, Authority);
 
 /// The connections to one origin.
 #[derive(Default)]
-struct Host {
+struct PooledHost {
     known: Mutex<HostConnections>,
     /// Notified when a connection becomes available.
     freed: Notify,
@@ -113,9 +113,9 @@ struct Host {
 #[derive(Default)]
 struct HostConnections {
     /// Idle HTTP/1 connections, most recently used last.
-    idle: Vec<Pooled<Exclusive>>,
+    idle: Vec<IdleConnection<ExclusiveConnection>>,
     /// HTTP/2 connections.
-    shared: Vec<Pooled<Multiplexed>>,
+    shared: Vec<IdleConnection<MultiplexedConnection>>,
     /// Whether the last connection negotiated HTTP/1.
     is_exclusive: bool,
     /// The last connection error, and its time.
@@ -125,27 +125,27 @@ struct HostConnections {
     addresses: HashSet<IpAddr>,
 }
 
-struct Pooled<T> {
+struct IdleConnection<T> {
     connection: T,
     used: Instant,
 }
 
-struct Exclusive {
+struct ExclusiveConnection {
     sender: http1::SendRequest<Full<Bytes>>,
     state: Arc<ConnectionState>,
 }
 
 #[derive(Clone)]
-struct Multiplexed {
+struct MultiplexedConnection {
     sender: http2::SendRequest<Full<Bytes>>,
     state: Arc<ConnectionState>,
     /// The reference count is one more than the number of requests in flight.
     streams: Arc<()>,
 }
 
-enum Connection {
-    Exclusive(Exclusive),
-    Multiplexed(Multiplexed),
+enum CheckedOutConnection {
+    Exclusive(ExclusiveConnection),
+    Multiplexed(MultiplexedConnection),
 }
 
 /// Connection state shared by all of its users.
@@ -158,14 +158,14 @@ struct ConnectionState {
     /// Whether requests go to a forwarding proxy.
     is_proxied: bool,
     has_answered: AtomicBool,
-    failures: Failures,
+    failures: FailureCounter,
     /// The server's limit on concurrent streams.
     streams_max: AtomicUsize,
 }
 
 /// A response body. It counts as a request in flight until it is dropped.
 #[derive(Debug)]
-pub struct Body {
+pub struct PooledBody {
     inner: Incoming,
     _stream: Option<Arc<()>>,
 }
@@ -185,7 +185,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Pool {
+impl ConnectionPool {
     pub(super) fn new(dialer: Dialer, settings: &Settings) -> Self {
         let mut http1 = http1::Builder::new();
         // Go's client accepts these responses, so targets that Prometheus scrapes can send them.
@@ -205,7 +205,7 @@ impl Pool {
             .keep_alive_timeout(settings.ping_timeout)
             .keep_alive_while_idle(true);
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(PoolState {
                 dialer,
                 http1,
                 http2,
@@ -221,9 +221,9 @@ impl Pool {
     pub(super) async fn send(
         &self,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<Body>, NoResponseError> {
+    ) -> Result<Response<PooledBody>, NoResponseError> {
         *request.uri_mut() = without_usual_port(request.uri());
-        let origin = Origin::of(request.uri())?;
+        let origin = HostOrigin::of(request.uri())?;
         let host = self.host(&origin);
         let copy = request.clone();
         let connection = self.connection(&origin, &host, None).await?;
@@ -244,7 +244,7 @@ impl Pool {
         answered.map_err(|lost| lost.why)
     }
 
-    fn host(&self, origin: &Origin) -> Arc<Host> {
+    fn host(&self, origin: &HostOrigin) -> Arc<PooledHost> {
         let mut hosts = lock(&self.shared.hosts);
         if let Some(host) = hosts.get(origin) {
             return host.clone();
@@ -256,17 +256,17 @@ impl Pool {
     /// `after`.
     async fn connection(
         &self,
-        origin: &Origin,
-        host: &Arc<Host>,
+        origin: &HostOrigin,
+        host: &Arc<PooledHost>,
         after: Option<Instant>,
-    ) -> Result<Connection, NoResponseError> {
+    ) -> Result<CheckedOutConnection, NoResponseError> {
         self.confirm(origin, host);
-        if let Some(found) = self.shared.take(host, after) {
+        if let Some(found) = self.shared.check_out(host, after) {
             return Ok(found);
         }
         // The connection of the previous response may be about to return to the pool.
         tokio::task::yield_now().await;
-        if let Some(found) = self.shared.take(host, after) {
+        if let Some(found) = self.shared.check_out(host, after) {
             return Ok(found);
         }
         let began = Instant::now();
@@ -276,7 +276,7 @@ impl Pool {
         let mut turn = None;
         if may_share && !is_exclusive() {
             turn = Some(host.opening.lock().await);
-            if let Some(found) = self.shared.take(host, after) {
+            if let Some(found) = self.shared.check_out(host, after) {
                 return Ok(found);
             }
             if let Some((when, why)) = lock(&host.known).failure.clone()
@@ -292,7 +292,7 @@ impl Pool {
         let (shared, own_host, own_origin) = (self.shared.clone(), host.clone(), origin.clone());
         tokio::spawn(async move {
             let opened = shared.open(&own_origin, &own_host).await;
-            if let Err(Ok(Connection::Exclusive(unwanted))) = ready.send(opened) {
+            if let Err(Ok(CheckedOutConnection::Exclusive(unwanted))) = ready.send(opened) {
                 shared.keep(&own_host, unwanted);
             }
         });
@@ -303,7 +303,7 @@ impl Pool {
                     let ended = |_| Err(NoResponseError::ShuttingDown);
                     return opened.unwrap_or_else(ended);
                 }
-                () = freed => if let Some(found) = self.shared.take(host, after) {
+                () = freed => if let Some(found) = self.shared.check_out(host, after) {
                     return Ok(found);
                 }
             }
@@ -312,13 +312,13 @@ impl Pool {
 
     async fn exchange(
         &self,
-        host: &Arc<Host>,
-        connection: Connection,
+        host: &Arc<PooledHost>,
+        connection: CheckedOutConnection,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<Body>, SendError> {
+    ) -> Result<Response<PooledBody>, SendError> {
         let state = connection.state().clone();
         match connection {
-            Connection::Exclusive(mut connection) => {
+            CheckedOutConnection::Exclusive(mut connection) => {
                 let whole = request.uri().clone();
                 set_request_target(&mut request, state.is_proxied);
                 let response = connection.sender.try_send_request(request).await;
@@ -333,16 +333,16 @@ impl Pool {
                         }
                     });
                 }
-                Ok(response.map(Body::from))
+                Ok(response.map(PooledBody::from))
             }
-            Connection::Multiplexed(mut connection) => {
+            CheckedOutConnection::Multiplexed(mut connection) => {
                 let whole = request.uri().clone();
                 let attempt = state.failures.attempt();
                 let response = connection.sender.try_send_request(request).await;
                 attempt.answered();
                 let response = response.map_err(|error| SendError::new(error, whole))?;
                 state.record_status(response.status());
-                Ok(response.map(|inner| Body {
+                Ok(response.map(|inner| PooledBody {
                     inner,
                     _stream: Some(connection.streams),
                 }))
@@ -352,7 +352,7 @@ impl Pool {
 
     /// Resolves the name again if that is due, so that connections to outdated addresses are
     /// dropped.
-    fn confirm(&self, origin: &Origin, host: &Arc<Host>) {
+    fn confirm(&self, origin: &HostOrigin, host: &Arc<PooledHost>) {
         let name = bare(origin.1.host());
         let mut known = lock(&host.known);
         let is_due = known
@@ -377,13 +377,13 @@ impl Pool {
     }
 }
 
-impl Shared {
+impl PoolState {
     /// Opens a connection. An HTTP/2 connection is added to the pool immediately.
     async fn open(
         self: &Arc<Self>,
-        origin: &Origin,
-        host: &Host,
-    ) -> Result<Connection, NoResponseError> {
+        origin: &HostOrigin,
+        host: &PooledHost,
+    ) -> Result<CheckedOutConnection, NoResponseError> {
         let opened = self.handshake(origin).await;
         let mut known = lock(&host.known);
         match &opened {
@@ -394,12 +394,12 @@ impl Shared {
                     known.addresses.extend(address.map(|address| address.ip()));
                 }
                 known.failure = None;
-                known.is_exclusive = matches!(connection, Connection::Exclusive(_));
-                if let Connection::Multiplexed(connection) = connection
+                known.is_exclusive = matches!(connection, CheckedOutConnection::Exclusive(_));
+                if let CheckedOutConnection::Multiplexed(connection) = connection
                     && self.idle_per_host > 0
                 {
                     let used = Instant::now();
-                    known.shared.push(Pooled {
+                    known.shared.push(IdleConnection {
                         connection: connection.clone(),
                         used,
                     });
@@ -411,7 +411,10 @@ impl Shared {
         opened
     }
 
-    async fn handshake(&self, origin: &Origin) -> Result<Connection, NoResponseError> {
+    async fn handshake(
+        &self,
+        origin: &HostOrigin,
+    ) -> Result<CheckedOutConnection, NoResponseError> {
         let place = origin.uri()?;
         let stream = self.dialer.dial(&place, None).await?;
         let state = Arc::new(ConnectionState {
@@ -420,7 +423,7 @@ impl Shared {
             encryption: stream.encryption().cloned(),
             is_proxied: stream.is_proxied(),
             has_answered: AtomicBool::new(false),
-            failures: Failures::default(),
+            failures: FailureCounter::default(),
             streams_max: AtomicUsize::new(STREAMS_UNKNOWN),
         });
         let failed = |error| NoResponseError::Handshake {
@@ -435,7 +438,10 @@ impl Shared {
                 .map_err(failed)?;
             tokio::spawn(connection.map(|_| ()));
             sender.ready().await.map_err(failed)?;
-            return Ok(Connection::Exclusive(Exclusive { sender, state }));
+            return Ok(CheckedOutConnection::Exclusive(ExclusiveConnection {
+                sender,
+                state,
+            }));
         }
         let (mut sender, mut connection) = self
             .http2
@@ -459,7 +465,7 @@ impl Shared {
         sender.ready().await.map_err(failed)?;
         // Requests above the limit could wait indefinitely behind responses that never end.
         let _ = timeout(SETTINGS_TIMEOUT, told.notified()).await;
-        Ok(Connection::Multiplexed(Multiplexed {
+        Ok(CheckedOutConnection::Multiplexed(MultiplexedConnection {
             sender,
             state,
             streams: Arc::default(),
@@ -467,7 +473,7 @@ impl Shared {
     }
 
     /// Takes an available connection that was opened after `after`, if that is given.
-    fn take(&self, host: &Host, after: Option<Instant>) -> Option<Connection> {
+    fn check_out(&self, host: &PooledHost, after: Option<Instant>) -> Option<CheckedOutConnection> {
         let encryption = self.dialer.encryption();
         let mut known = lock(&host.known);
         known.forget(self.idle_timeout, encryption.as_ref());
@@ -476,20 +482,22 @@ impl Shared {
         let found = shared.find(|kept| fits(&kept.connection.state) && kept.connection.has_room());
         if let Some(kept) = found {
             kept.used = Instant::now();
-            return Some(Connection::Multiplexed(kept.connection.clone()));
+            return Some(CheckedOutConnection::Multiplexed(kept.connection.clone()));
         }
         let mut idle = known.idle.iter();
         let at = idle.rposition(|kept| fits(&kept.connection.state))?;
-        Some(Connection::Exclusive(known.idle.remove(at).connection))
+        Some(CheckedOutConnection::Exclusive(
+            known.idle.remove(at).connection,
+        ))
     }
 
     /// Returns an idle connection to the pool.
-    fn keep(self: &Arc<Self>, host: &Host, connection: Exclusive) {
+    fn keep(self: &Arc<Self>, host: &PooledHost, connection: ExclusiveConnection) {
         let mut known = lock(&host.known);
         if known.idle.len() >= self.idle_per_host {
             return;
         }
-        known.idle.push(Pooled {
+        known.idle.push(IdleConnection {
             connection,
             used: Instant::now(),
         });
@@ -507,7 +515,7 @@ impl Shared {
     }
 }
 
-async fn sweep(shared: Weak<Shared>) {
+async fn sweep(shared: Weak<PoolState>) {
     let mut pause = SWEEP_EVERY;
     loop {
         sleep(pause).await;
@@ -547,7 +555,7 @@ impl HostConnections {
                 && state.encryption.as_ref().is_none_or(is_present)
         };
         idle.retain(|kept| {
-            let Exclusive { sender, state } = &kept.connection;
+            let ExclusiveConnection { sender, state } = &kept.connection;
             sender.is_ready() && is_good(state) && !is_old(kept.used)
         });
         shared.retain(|kept| {
@@ -566,7 +574,7 @@ impl HostConnections {
     }
 }
 
-impl Connection {
+impl CheckedOutConnection {
     fn state(&self) -> &Arc<ConnectionState> {
         match self {
             Self::Exclusive(connection) => &connection.state,
@@ -575,7 +583,7 @@ impl Connection {
     }
 }
 
-impl Multiplexed {
+impl MultiplexedConnection {
     fn requests(&self) -> usize {
         Arc::strong_count(&self.streams) - 1
     }
@@ -594,7 +602,7 @@ impl ConnectionState {
     }
 }
 
-impl Origin {
+impl HostOrigin {
     fn of(uri: &Uri) -> Result<Self, NoResponseError> {
         match (uri.scheme(), uri.authority()) {
             (Some(scheme), Some(authority)) => Ok(Self(scheme.clone(), authority.clone())),
@@ -623,7 +631,7 @@ fn is_repeatable(request: &Request<Full<Bytes>>) -> bool {
         .any(|name| request.headers().contains_key(name))
 }
 
-/// Sets the `Host` header and the HTTP/1.1 request target. Only a proxy gets the absolute URL.
+/// Sets the `PooledHost` header and the HTTP/1.1 request target. Only a proxy gets the absolute URL.
 fn set_request_target(request: &mut Request<Full<Bytes>>, is_proxied: bool) {
     let uri = request.uri().clone();
     if !request.headers().contains_key(header::HOST)
@@ -675,14 +683,14 @@ impl SendError {
     }
 }
 
-impl Body {
+impl PooledBody {
     /// Returns the underlying hyper body.
     pub fn into_incoming(self) -> Incoming {
         self.inner
     }
 }
 
-impl From<Incoming> for Body {
+impl From<Incoming> for PooledBody {
     fn from(inner: Incoming) -> Self {
         Self {
             inner,
@@ -691,7 +699,7 @@ impl From<Incoming> for Body {
     }
 }
 
-impl http_body::Body for Body {
+impl http_body::Body for PooledBody {
     type Data = Bytes;
     type Error = hyper::Error;
 

@@ -11,24 +11,24 @@ use http::{
     uri::{Authority, Scheme},
 };
 
-use super::url::{Account, bare, place, with_port, without_account};
+use super::url::{UrlCredentials, bare, place, with_port, without_account};
 
 /// A proxy configuration.
 #[derive(Debug, Default)]
-pub struct Proxy {
-    http: Option<Route>,
-    https: Option<Route>,
+pub struct ProxyConfig {
+    http: Option<ProxyServer>,
+    https: Option<ProxyServer>,
     /// None if every destination goes through the proxy.
-    exceptions: Option<Exceptions>,
+    exceptions: Option<NoProxyList>,
 }
 
 /// One proxy server.
 #[derive(Clone, Debug)]
-pub struct Route {
+pub struct ProxyServer {
     /// The proxy's URL, without credentials.
     pub address: Uri,
     /// The credentials for the proxy.
-    account: Option<Account>,
+    account: Option<UrlCredentials>,
 }
 
 /// An invalid `proxy_url`. The message omits the URL, which may contain a password.
@@ -47,7 +47,7 @@ pub enum ProxyUrlError {
     UnsupportedScheme(String),
 }
 
-impl Proxy {
+impl ProxyConfig {
     /// No proxy for any destination.
     pub fn none() -> Self {
         Self::default()
@@ -65,11 +65,11 @@ impl Proxy {
             let mut found = found.iter().filter_map(|name| variable(name));
             found.find(|value| !value.is_empty()).unwrap_or_default()
         };
-        let route = |name| Route::parse(&value(name)).ok();
+        let route = |name| ProxyServer::parse(&value(name)).ok();
         Self {
             http: route("HTTP_PROXY"),
             https: route("HTTPS_PROXY"),
-            exceptions: Some(Exceptions::parse(&value("NO_PROXY"))),
+            exceptions: Some(NoProxyList::parse(&value("NO_PROXY"))),
         }
     }
 
@@ -80,7 +80,7 @@ impl Proxy {
     /// If the URL is invalid or has an unsupported scheme. The message omits the URL, which may
     /// contain a password.
     pub fn explicit(address: &str) -> Result<Self, ProxyUrlError> {
-        let route = Route::parse(address)?;
+        let route = ProxyServer::parse(address)?;
         if !matches!(
             route.address.scheme_str(),
             Some("http" | "https" | "socks5" | "socks5h")
@@ -103,13 +103,13 @@ impl Proxy {
     pub fn explicit_except(address: &str, except: &str) -> Result<Self, ProxyUrlError> {
         let mut proxy = Self::explicit(address)?;
         if !except.is_empty() {
-            proxy.exceptions = Some(Exceptions::parse(except));
+            proxy.exceptions = Some(NoProxyList::parse(except));
         }
         Ok(proxy)
     }
 
     /// The proxy for this destination, if there is one.
-    pub fn route(&self, destination: &Uri) -> Option<Route> {
+    pub fn route(&self, destination: &Uri) -> Option<ProxyServer> {
         let route = match destination.scheme_str() {
             Some("https") => &self.https,
             _ => &self.http,
@@ -121,7 +121,7 @@ impl Proxy {
 
     /// Returns the proxy for a tunnel to this destination. As in other gRPC clients, this is the
     /// `https` proxy even without TLS, because the proxy sees a tunnel either way.
-    pub fn tunnel(&self, destination: &Uri) -> Option<Route> {
+    pub fn tunnel(&self, destination: &Uri) -> Option<ProxyServer> {
         // Keep the original port, for exceptions that specify one.
         let mut parts = with_port(destination)?.into_parts();
         parts.scheme = Some(Scheme::HTTPS);
@@ -129,7 +129,7 @@ impl Proxy {
     }
 }
 
-impl Route {
+impl ProxyServer {
     /// Parses a proxy URL. The default scheme is `http`.
     fn parse(text: &str) -> Result<Self, ProxyUrlError> {
         if !text.is_empty() && !text.contains("://") {
@@ -163,22 +163,22 @@ impl Route {
     }
 
     /// The credentials for the proxy, if any.
-    pub fn account(&self) -> Option<&Account> {
+    pub fn account(&self) -> Option<&UrlCredentials> {
         self.account.as_ref()
     }
 
     /// The `Proxy-Authorization` value, marked as sensitive.
     pub fn authorization(&self) -> Option<HeaderValue> {
-        self.account.as_ref().map(Account::basic)
+        self.account.as_ref().map(UrlCredentials::basic)
     }
 }
 
 /// The destinations that bypass the proxy, in addition to loopback.
 #[derive(Debug, Default)]
-struct Exceptions(Vec<Exception>);
+struct NoProxyList(Vec<NoProxyRule>);
 
 #[derive(Debug, PartialEq, Eq)]
-enum Exception {
+enum NoProxyRule {
     Everything,
     /// A network, as an address and a prefix length.
     Network(IpAddr, u8),
@@ -187,10 +187,10 @@ enum Exception {
     Domain(String, bool, Option<u16>),
 }
 
-impl Exceptions {
+impl NoProxyList {
     fn parse(text: &str) -> Self {
         let words = text.split(',').map(|word| word.trim().to_ascii_lowercase());
-        Self(words.filter_map(|word| Exception::parse(&word)).collect())
+        Self(words.filter_map(|word| NoProxyRule::parse(&word)).collect())
     }
 
     fn include(&self, destination: &Uri) -> bool {
@@ -208,7 +208,7 @@ impl Exceptions {
     }
 }
 
-impl Exception {
+impl NoProxyRule {
     fn parse(word: &str) -> Option<Self> {
         if word == "*" {
             return Some(Self::Everything);
@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn explicit_proxy_applies_everywhere_and_hides_its_password() {
-        let proxy = Proxy::explicit("http://me:p%40ss@proxy:3128").unwrap();
+        let proxy = ProxyConfig::explicit("http://me:p%40ss@proxy:3128").unwrap();
         for destination in [
             "http://localhost:1/",
             "https://[::1]/",
@@ -293,20 +293,20 @@ mod tests {
                 "{shown}"
             );
         }
-        assert!(Proxy::none().route(&uri("https://tempo")).is_none());
+        assert!(ProxyConfig::none().route(&uri("https://tempo")).is_none());
     }
 
     #[test]
     fn invalid_proxy_urls_are_rejected() {
-        let plain = Proxy::explicit("user:key@proxy:3128").unwrap();
+        let plain = ProxyConfig::explicit("user:key@proxy:3128").unwrap();
         let route = plain.route(&uri("http://a")).unwrap();
         assert_eq!(route.address, "http://proxy:3128/");
         assert!(route.account().is_some());
         for address in ["ftp://proxy", "http://", ""] {
-            let error = Proxy::explicit(address).unwrap_err().to_string();
+            let error = ProxyConfig::explicit(address).unwrap_err().to_string();
             assert!(error.contains("http://host:port"), "{address}: {error}");
         }
-        let socks = Proxy::explicit("socks5://proxy").unwrap();
+        let socks = ProxyConfig::explicit("socks5://proxy").unwrap();
         let route = socks.route(&uri("http://a")).unwrap();
         assert!(route.is_socks() && !route.forwards(&uri("http://a")));
     }
@@ -320,14 +320,14 @@ mod tests {
             ("NO_PROXY", "inside.example"),
         ];
         let of = |names: &[&str]| {
-            Proxy::from_variables(|wanted| {
+            ProxyConfig::from_variables(|wanted| {
                 let mut found = variables.iter().filter(|(name, _)| names.contains(name));
                 let found = found.find(|(name, _)| *name == wanted);
                 found.map(|(_, value)| (*value).to_owned())
             })
         };
         let all = of(&["ALL_PROXY", "http_proxy", "HTTPS_PROXY", "NO_PROXY"]);
-        let address = |route: Option<Route>| route.unwrap().address.to_string();
+        let address = |route: Option<ProxyServer>| route.unwrap().address.to_string();
         assert_eq!(address(all.route(&uri("http://a"))), "http://plain:1/");
         assert_eq!(address(all.route(&uri("https://a"))), "http://secure:1/");
         assert_eq!(
@@ -359,7 +359,7 @@ mod tests {
             ),
         ];
         for (except, direct, proxied) in table {
-            let proxy = Proxy::explicit_except("http://proxy:1", except).unwrap();
+            let proxy = ProxyConfig::explicit_except("http://proxy:1", except).unwrap();
             for (places, expected) in [(direct, false), (proxied, true)] {
                 for place in places.split_whitespace() {
                     let found = proxy.route(&uri(&format!("http://{place}/")));

@@ -14,14 +14,14 @@ use crate::boxed;
 
 /// A resolver that applies the search list, and distinguishes a nonexistent name from a failed
 /// lookup.
-pub struct Names {
+pub struct DnsResolver {
     resolver: TokioResolver,
     search: Vec<Name>,
     /// `ndots`: a name with at least this many dots is tried as is before the search list.
     points: usize,
 }
 
-impl Names {
+impl DnsResolver {
     /// Uses the system's current DNS configuration.
     ///
     /// # Errors

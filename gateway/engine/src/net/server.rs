@@ -36,13 +36,13 @@ use super::{
     large_frames::{LargeFrames, WHOLE_CONNECTIONS},
     lifetime::{ConnectionLifetime, FAR, FIRST_REQUEST, LifetimeAction},
     linger::LingeringStream,
-    listener::{Listener, Stream},
-    pings::{PingLimited, Policy},
+    listener::{AcceptedStream, Listener},
+    pings::{PingLimited, PingPolicy},
     read_ahead::ReadAhead,
     reading::ReadFilter,
     service::{AnyError, AnyService, TowerAdapter},
     subtasks::{RequestExecutor, Subtasks},
-    tls::Encryption,
+    tls::ServerTlsHandle,
 };
 use crate::boxed;
 
@@ -127,7 +127,7 @@ pub struct Limits {
     /// Timeout for the response to a ping.
     pub ping_timeout: Duration,
     /// Limits on the clients' own pings; `None` means no limit.
-    pub ping_policy: Option<Policy>,
+    pub ping_policy: Option<PingPolicy>,
     /// Size of the read buffer; `None` uses the protocol's default.
     pub read_buffer: Option<usize>,
     /// Size of the send buffer per HTTP/2 stream; `None` uses h2's default.
@@ -162,7 +162,7 @@ pub struct Server {
     /// The supported HTTP versions.
     pub versions: Versions,
     /// The TLS settings, if any.
-    pub tls: Encryption,
+    pub tls: ServerTlsHandle,
 }
 
 impl Server {
@@ -192,7 +192,7 @@ impl Server {
     pub fn serve_grpc(
         self,
         listener: Listener,
-        service: impl grpc_server::Service,
+        service: impl grpc_server::GrpcMethodService,
         stop: CancellationToken,
     ) -> impl Future<Output = ()> + Send + 'static {
         let served = RequestService::Grpc {
@@ -216,7 +216,7 @@ impl Server {
 
     async fn connection(
         self: Arc<Self>,
-        stream: Stream,
+        stream: AcceptedStream,
         activity: Arc<ConnectionActivity>,
         served: RequestService,
         stop: CancellationToken,
@@ -271,7 +271,7 @@ impl Server {
     /// Adds buffering, TLS and ping enforcement to a connection.
     async fn open(
         &self,
-        stream: Stream,
+        stream: AcceptedStream,
         activity: &Arc<ConnectionActivity>,
     ) -> Option<Box<dyn ConnectionIo>> {
         let (stream, is_grpc) = (

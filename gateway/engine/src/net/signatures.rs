@@ -13,13 +13,13 @@ use rustls::{
     pki_types::CertificateDer,
 };
 
-use super::x509::Certificate;
+use super::x509::CertificateParts;
 
 /// The algorithms of a provider.
 #[derive(Clone, Debug)]
-pub(super) struct Signatures(pub(super) Arc<CryptoProvider>);
+pub(super) struct SignatureAlgorithms(pub(super) Arc<CryptoProvider>);
 
-impl Signatures {
+impl SignatureAlgorithms {
     pub(super) fn tls12(
         &self,
         message: &[u8],
@@ -61,6 +61,6 @@ impl Signatures {
 }
 
 /// Parses an X.509 v1 certificate, which rustls does not support.
-fn old<'a>(certificate: &'a CertificateDer<'_>) -> Option<Certificate<'a>> {
-    Certificate::parse(certificate).filter(|found| found.is_v1)
+fn old<'a>(certificate: &'a CertificateDer<'_>) -> Option<CertificateParts<'a>> {
+    CertificateParts::parse(certificate).filter(|found| found.is_v1)
 }

@@ -49,12 +49,12 @@ struct SubtaskQueue {
 
 /// Starts futures as subtasks.
 #[derive(Clone)]
-pub(super) struct Executor(Arc<SubtaskQueue>);
+pub(super) struct SubtaskExecutor(Arc<SubtaskQueue>);
 
 /// Starts request handlers: as subtasks while they are cheap, and as tasks otherwise.
 #[derive(Clone)]
 pub(super) struct RequestExecutor {
-    subtasks: Executor,
+    subtasks: SubtaskExecutor,
     /// Whether the last request was expensive. A client's requests tend to be similar.
     is_heavy: Arc<AtomicBool>,
 }
@@ -69,8 +69,8 @@ impl Subtasks {
         }
     }
 
-    pub(super) fn executor(&self) -> Executor {
-        Executor(self.shared.clone())
+    pub(super) fn executor(&self) -> SubtaskExecutor {
+        SubtaskExecutor(self.shared.clone())
     }
 
     /// Polls the subtasks and the connection alternately, until the connection ends or all are
@@ -137,7 +137,7 @@ impl Wake for SubtaskQueue {
     }
 }
 
-impl Executor {
+impl SubtaskExecutor {
     /// Returns the executor for a server. A connection's first requests count as expensive, because
     /// their cost is unknown.
     pub(super) fn of_requests(self) -> RequestExecutor {
@@ -148,7 +148,7 @@ impl Executor {
     }
 }
 
-impl<F: Future<Output = ()> + Send + 'static> rt::Executor<F> for Executor {
+impl<F: Future<Output = ()> + Send + 'static> rt::Executor<F> for SubtaskExecutor {
     fn execute(&self, future: F) {
         // A panic only ends its own request, as in a task.
         let subtask = AssertUnwindSafe(future).catch_unwind().map(drop).boxed();
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     /// Runs a connection with its subtasks, as a task.
-    async fn run<F>(connection: impl FnOnce(Executor) -> F) -> F::Output
+    async fn run<F>(connection: impl FnOnce(SubtaskExecutor) -> F) -> F::Output
     where
         F: Future<Output: Send> + Send + 'static,
     {

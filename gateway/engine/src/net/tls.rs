@@ -23,26 +23,26 @@ use tokio::time::Instant;
 
 use super::{
     client_certificates::ClientCertificates,
-    pem::Stamp,
-    trust::{Trusted, add, add_system},
-    x509::Certificate,
+    pem::FileStamp,
+    trust::{TrustedRoots, add, add_system},
+    x509::CertificateParts,
 };
 pub use super::{
-    pem::{Pem, PemError},
+    pem::{PemError, PemSource},
     tls_error::TlsError,
 };
 
 /// Settings shared by servers and clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings {
+pub struct TlsSettings {
     /// The trusted CAs. A server only validates this file, and verifies clients with `client_ca`.
-    pub ca: Option<Pem>,
+    pub ca: Option<PemSource>,
     /// Whether the system's CAs are trusted in addition to `ca`.
     pub system_ca: bool,
     /// The certificate to present, with its chain.
-    pub certificate: Option<Pem>,
+    pub certificate: Option<PemSource>,
     /// The key of the certificate.
-    pub key: Option<Pem>,
+    pub key: Option<PemSource>,
     /// Minimum TLS version; empty means 1.2.
     pub min_version: String,
     /// Maximum TLS version; empty means 1.3.
@@ -56,9 +56,9 @@ pub struct Settings {
     pub reload_interval: Duration,
 }
 
-impl Settings {
+impl TlsSettings {
     /// The configured certificates and keys.
-    fn files(&self) -> impl Iterator<Item = Pem> {
+    fn files(&self) -> impl Iterator<Item = PemSource> {
         let named = [&self.ca, &self.certificate, &self.key];
         named.map(Clone::clone).into_iter().flatten()
     }
@@ -66,7 +66,7 @@ impl Settings {
 
 /// The TLS configuration of a server.
 #[derive(Debug)]
-pub struct ServerTls(Reloading<ServerConfig>);
+pub struct ServerTls(ReloadingConfig<ServerConfig>);
 
 impl ServerTls {
     /// Loads the configured certificates and keys.
@@ -74,19 +74,19 @@ impl ServerTls {
     /// # Errors
     /// A message that names the invalid setting or file.
     pub fn new(
-        settings: Settings,
+        settings: TlsSettings,
         clients: ClientCertificates,
         protocols: &'static [&'static str],
     ) -> Result<Self, TlsError> {
-        let files = settings.files().chain(clients.authorities().cloned());
+        let files = settings.files().chain(clients.ca_certificates().cloned());
         let (interval, files) = (settings.reload_interval, files.collect());
         let make = move || server_config(&settings, &clients, protocols);
-        Reloading::new(interval, files, make).map(Self)
+        ReloadingConfig::new(interval, files, make).map(Self)
     }
 
     /// Wraps a configuration that is never reloaded.
     pub(super) fn fixed(config: ServerConfig) -> Self {
-        Self(Reloading::fixed(config))
+        Self(ReloadingConfig::fixed(config))
     }
 
     /// The configuration for a new connection.
@@ -98,9 +98,9 @@ impl ServerTls {
 /// A server's current TLS configuration, if any. It can be replaced at runtime, and applies to new
 /// connections.
 #[derive(Clone, Debug, Default)]
-pub struct Encryption(Arc<ArcSwapOption<ServerTls>>);
+pub struct ServerTlsHandle(Arc<ArcSwapOption<ServerTls>>);
 
-impl Encryption {
+impl ServerTlsHandle {
     /// Replaces the configuration. `None` disables TLS.
     pub fn set(&self, tls: Option<Arc<ServerTls>>) {
         self.0.store(tls);
@@ -112,7 +112,7 @@ impl Encryption {
     }
 }
 
-impl From<Option<ServerTls>> for Encryption {
+impl From<Option<ServerTls>> for ServerTlsHandle {
     fn from(tls: Option<ServerTls>) -> Self {
         Self(Arc::new(ArcSwapOption::new(tls.map(Arc::new))))
     }
@@ -121,8 +121,8 @@ impl From<Option<ServerTls>> for Encryption {
 /// The TLS configuration of a client.
 #[derive(Debug)]
 pub struct ClientTls {
-    read: OnceLock<Reloading<ClientConfig>>,
-    settings: Settings,
+    read: OnceLock<ReloadingConfig<ClientConfig>>,
+    settings: TlsSettings,
     skip_verify: bool,
     protocols: &'static [&'static str],
 }
@@ -134,7 +134,7 @@ impl ClientTls {
     /// # Errors
     /// A message that names the invalid setting or file.
     pub fn new(
-        settings: Settings,
+        settings: TlsSettings,
         skip_verify: bool,
         protocols: &'static [&'static str],
     ) -> Result<Self, TlsError> {
@@ -154,7 +154,7 @@ impl ClientTls {
     /// # Errors
     /// As [`ClientTls::new`], if all files exist.
     pub fn awaiting_files(
-        settings: Settings,
+        settings: TlsSettings,
         skip_verify: bool,
         protocols: &'static [&'static str],
     ) -> Result<Self, TlsError> {
@@ -172,8 +172,8 @@ impl ClientTls {
     /// Wraps a configuration that is never reloaded.
     pub(super) fn fixed(config: ClientConfig) -> Self {
         Self {
-            read: OnceLock::from(Reloading::fixed(config)),
-            settings: Settings::default(),
+            read: OnceLock::from(ReloadingConfig::fixed(config)),
+            settings: TlsSettings::default(),
             skip_verify: false,
             protocols: &[],
         }
@@ -191,38 +191,38 @@ impl ClientTls {
             (self.settings.clone(), self.skip_verify, self.protocols);
         let (interval, files) = (settings.reload_interval, settings.files().collect());
         let make = move || client_config(&settings, skip_verify, protocols);
-        let read = Reloading::new(interval, files, make)?;
+        let read = ReloadingConfig::new(interval, files, make)?;
         Ok(self.read.get_or_init(|| read).get())
     }
 }
 
 type ConfigFactory<T> = dyn Fn() -> Result<T, TlsError> + Send + Sync;
 
-struct Reloading<T> {
+struct ReloadingConfig<T> {
     current: ArcSwap<T>,
     /// `None` if the value is never reloaded.
     make: Option<Box<ConfigFactory<T>>>,
     interval: Duration,
-    files: Vec<Pem>,
+    files: Vec<PemSource>,
     seen: Mutex<FileStates>,
 }
 
 /// The state of the files at the last check.
 struct FileStates {
     at: Instant,
-    stamps: Vec<Option<Stamp>>,
+    stamps: Vec<Option<FileStamp>>,
 }
 
-impl<T> Reloading<T> {
+impl<T> ReloadingConfig<T> {
     fn new(
         interval: Duration,
-        files: Vec<Pem>,
+        files: Vec<PemSource>,
         make: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
         // The metadata is taken first, so that a file that changes while it is read is read again.
         let seen = Mutex::new(FileStates {
             at: Instant::now(),
-            stamps: files.iter().map(Pem::stamp).collect(),
+            stamps: files.iter().map(PemSource::stamp).collect(),
         });
         Ok(Self {
             current: ArcSwap::from_pointee(make()?),
@@ -270,7 +270,7 @@ impl<T> Reloading<T> {
         if seen.at.elapsed() < self.interval {
             return false;
         }
-        let stamps: Vec<_> = self.files.iter().map(Pem::stamp).collect();
+        let stamps: Vec<_> = self.files.iter().map(PemSource::stamp).collect();
         let have_changed = stamps != seen.stamps;
         *seen = FileStates {
             at: Instant::now(),
@@ -280,17 +280,17 @@ impl<T> Reloading<T> {
     }
 }
 
-impl<T> fmt::Debug for Reloading<T> {
+impl<T> fmt::Debug for ReloadingConfig<T> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
-            .debug_struct("Reloading")
+            .debug_struct("ReloadingConfig")
             .field("interval", &self.interval)
             .finish()
     }
 }
 
 fn server_config(
-    settings: &Settings,
+    settings: &TlsSettings,
     clients: &ClientCertificates,
     protocols: &[&str],
 ) -> Result<ServerConfig, TlsError> {
@@ -312,7 +312,7 @@ fn server_config(
 }
 
 fn client_config(
-    settings: &Settings,
+    settings: &TlsSettings,
     skip_verify: bool,
     protocols: &[&str],
 ) -> Result<ClientConfig, TlsError> {
@@ -348,8 +348,8 @@ fn alpn(protocols: &[&str]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-fn trusted(settings: &Settings) -> Result<Trusted, TlsError> {
-    let mut trusted = Trusted::empty();
+fn trusted(settings: &TlsSettings) -> Result<TrustedRoots, TlsError> {
+    let mut trusted = TrustedRoots::empty();
     if let Some(ca) = &settings.ca {
         add(&mut trusted, ca)?;
     }
@@ -361,7 +361,7 @@ fn trusted(settings: &Settings) -> Result<Trusted, TlsError> {
 
 /// Loads the certificate and its key, if they are configured.
 fn identity(
-    settings: &Settings,
+    settings: &TlsSettings,
     provider: &CryptoProvider,
 ) -> Result<Option<Arc<SingleCertAndKey>>, TlsError> {
     match (&settings.certificate, &settings.key) {
@@ -387,9 +387,10 @@ fn certified(
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, Error> {
     let key = provider.key_provider.load_private_key(key)?;
-    let is_its_own = |old: &Certificate<'_>| key.public_key().is_none_or(|key| key == old.key());
+    let is_its_own =
+        |old: &CertificateParts<'_>| key.public_key().is_none_or(|key| key == old.key());
     // rustls skips this check for X.509 v1 certificates, which it cannot parse.
-    let old = chain.first().and_then(Certificate::parse);
+    let old = chain.first().and_then(CertificateParts::parse);
     let old = old.filter(|found| found.is_v1).map(|old| is_its_own(&old));
     let certified = CertifiedKey::new(chain, key);
     match (old, certified.keys_match()) {
@@ -400,7 +401,7 @@ fn certified(
     }
 }
 
-fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
+fn versions(settings: &TlsSettings) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
     // Versions before 1.2 are not supported, so a lower minimum is always satisfied.
     let min = version("min_version", &settings.min_version, OLDEST)?.max(OLDEST);
     let max = version("max_version", &settings.max_version, NEWEST)?;
@@ -492,7 +493,7 @@ pub fn install_provider() {
     let _ = aws_lc_rs::default_provider().install_default();
 }
 
-fn provider(settings: &Settings) -> Result<CryptoProvider, TlsError> {
+fn provider(settings: &TlsSettings) -> Result<CryptoProvider, TlsError> {
     let mut provider = aws_lc_rs::default_provider();
     if !settings.cipher_suites.is_empty() {
         let mut suites = provider.cipher_suites.clone();
@@ -599,16 +600,16 @@ impl ServerCertVerifier for AnyServer {
 mod tests {
     use super::*;
 
-    fn settings() -> Settings {
+    fn settings() -> TlsSettings {
         let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-        Settings {
-            certificate: Some(Pem::Text(made.cert.pem())),
-            key: Some(Pem::Text(made.signing_key.serialize_pem())),
-            ..Settings::default()
+        TlsSettings {
+            certificate: Some(PemSource::Text(made.cert.pem())),
+            key: Some(PemSource::Text(made.signing_key.serialize_pem())),
+            ..TlsSettings::default()
         }
     }
 
-    fn refusal(change: impl FnOnce(&mut Settings)) -> String {
+    fn refusal(change: impl FnOnce(&mut TlsSettings)) -> String {
         let mut settings = settings();
         change(&mut settings);
         ServerTls::new(settings, ClientCertificates::Unasked, &[])
@@ -617,7 +618,7 @@ mod tests {
             .unwrap_or_default()
     }
 
-    type Change = fn(&mut Settings);
+    type Change = fn(&mut TlsSettings);
 
     #[test]
     fn invalid_settings_are_rejected() {
@@ -639,7 +640,7 @@ mod tests {
             (|s| s.key = None, "a certificate needs its key"),
             (|s| s.certificate = None, "a key needs its certificate"),
             (
-                |s| s.ca = Some(Pem::File("/nowhere/ca.pem".into())),
+                |s| s.ca = Some(PemSource::File("/nowhere/ca.pem".into())),
                 "cannot read /nowhere/ca.pem",
             ),
         ];
@@ -679,7 +680,7 @@ mod tests {
     fn keys_do_not_appear_in_messages() {
         let shown = format!("{:?}", settings());
         assert!(!shown.contains("BEGIN"), "{shown}");
-        let refusal = refusal(|s| s.key = Some(Pem::Text("-----BEGIN SECRET".to_owned())));
+        let refusal = refusal(|s| s.key = Some(PemSource::Text("-----BEGIN SECRET".to_owned())));
         assert!(
             !refusal.contains("SECRET") && !refusal.is_empty(),
             "{refusal}"
@@ -715,9 +716,9 @@ mod tests {
     fn client_files_may_appear_later() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("ca");
-        let settings = Settings {
-            ca: Some(Pem::File(path.clone())),
-            ..Settings::default()
+        let settings = TlsSettings {
+            ca: Some(PemSource::File(path.clone())),
+            ..TlsSettings::default()
         };
         assert!(ClientTls::new(settings.clone(), false, &[]).is_err());
         let tls = ClientTls::awaiting_files(settings.clone(), false, &[]).unwrap();
@@ -744,11 +745,11 @@ mod tests {
             std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
         };
         write();
-        let settings = Settings {
-            certificate: Some(Pem::File(certificate.clone())),
-            key: Some(Pem::File(key.clone())),
+        let settings = TlsSettings {
+            certificate: Some(PemSource::File(certificate.clone())),
+            key: Some(PemSource::File(key.clone())),
             reload_interval: Duration::from_secs(3600),
-            ..Settings::default()
+            ..TlsSettings::default()
         };
         let mut tls = ServerTls::new(settings, ClientCertificates::Unasked, &[]).unwrap();
         let first = tls.config();

@@ -21,18 +21,20 @@ use rustls::{
     },
 };
 
-use super::{pem::Pem, signatures::Signatures, tls::TlsError, x509::Certificate};
+use super::{
+    pem::PemSource, signatures::SignatureAlgorithms, tls::TlsError, x509::CertificateParts,
+};
 
 /// A set of trusted CAs.
 #[derive(Debug)]
-pub(super) struct Trusted {
+pub(super) struct TrustedRoots {
     roots: RootCertStore,
     /// The explicitly configured certificates, which may include the peer's own.
     named: Vec<CertificateDer<'static>>,
 }
 
 /// Adds the system's CAs.
-pub(super) fn add_system(trusted: &mut Trusted) -> Result<(), TlsError> {
+pub(super) fn add_system(trusted: &mut TrustedRoots) -> Result<(), TlsError> {
     // Unparsable certificates are skipped, because system stores often contain some.
     let found = rustls_native_certs::load_native_certs().certs;
     trusted.roots.add_parsable_certificates(found);
@@ -43,7 +45,7 @@ pub(super) fn add_system(trusted: &mut Trusted) -> Result<(), TlsError> {
 }
 
 /// Adds the certificates in `ca`, of which at least one must be usable.
-pub(super) fn add(trusted: &mut Trusted, ca: &Pem) -> Result<(), TlsError> {
+pub(super) fn add(trusted: &mut TrustedRoots, ca: &PemSource) -> Result<(), TlsError> {
     let (mut added, mut left_out) = (0, None);
     for certificate in ca.certificates()? {
         match trusted.roots.add(certificate.clone()) {
@@ -67,7 +69,7 @@ pub(super) fn add(trusted: &mut Trusted, ca: &Pem) -> Result<(), TlsError> {
     }
 }
 
-impl Trusted {
+impl TrustedRoots {
     /// Returns an empty set.
     pub(super) fn empty() -> Self {
         Self {
@@ -92,10 +94,10 @@ impl Trusted {
         let builder =
             WebPkiServerVerifier::builder_with_provider(self.roots.into(), provider.clone());
         let webpki = builder.build()?;
-        Ok(Arc::new(Servers {
+        Ok(Arc::new(ServerVerifier {
             webpki,
             named: self.named,
-            signatures: Signatures(provider),
+            signatures: SignatureAlgorithms(provider),
         }))
     }
 
@@ -115,11 +117,11 @@ impl Trusted {
         } else {
             builder.allow_unauthenticated()
         };
-        Ok(Arc::new(Clients {
+        Ok(Arc::new(ClientVerifier {
             webpki: builder.build()?,
             roots,
             named: self.named,
-            signatures: Signatures(provider),
+            signatures: SignatureAlgorithms(provider),
         }))
     }
 }
@@ -133,20 +135,20 @@ fn is_named(
     if !named.iter().any(|named| named == shown) {
         return Ok(false);
     }
-    if let Some(certificate) = Certificate::parse(shown) {
+    if let Some(certificate) = CertificateParts::parse(shown) {
         certificate.check_time(now)?;
     }
     Ok(true)
 }
 
 #[derive(Debug)]
-struct Servers {
+struct ServerVerifier {
     webpki: Arc<WebPkiServerVerifier>,
     named: Vec<CertificateDer<'static>>,
-    signatures: Signatures,
+    signatures: SignatureAlgorithms,
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -187,17 +189,17 @@ impl ServerCertVerifier for Servers {
 }
 
 #[derive(Debug)]
-struct Clients {
+struct ClientVerifier {
     webpki: Arc<dyn ClientCertVerifier>,
     roots: Arc<RootCertStore>,
     named: Vec<CertificateDer<'static>>,
-    signatures: Signatures,
+    signatures: SignatureAlgorithms,
 }
 
-impl Clients {
+impl ClientVerifier {
     /// Whether this is an X.509 v1 certificate that a trusted CA has signed.
     fn is_signed_v1(&self, shown: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
-        let Some(old) = Certificate::parse(shown).filter(|found| found.is_v1) else {
+        let Some(old) = CertificateParts::parse(shown).filter(|found| found.is_v1) else {
             return Ok(false);
         };
         let algorithms = &self.signatures.0.signature_verification_algorithms;
@@ -210,7 +212,7 @@ impl Clients {
     }
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn offer_client_auth(&self) -> bool {
         self.webpki.offer_client_auth()
     }
@@ -270,43 +272,47 @@ mod tests {
     use super::*;
     use crate::net::{
         client_certificates::ClientCertificates,
-        tls::{ClientTls, ServerTls, Settings},
+        tls::{ClientTls, ServerTls, TlsSettings},
         x509::tests::{Issuer, issuer, to_v1},
     };
 
     /// PEM with these certificates.
-    fn pem(certificates: &[CertificateDer<'_>]) -> Pem {
+    fn pem(certificates: &[CertificateDer<'_>]) -> PemSource {
         let block = |certificate: &CertificateDer<'_>| {
             let text = base64::Engine::encode(&base64::prelude::BASE64_STANDARD, certificate);
             format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n")
         };
-        Pem::Text(certificates.iter().map(block).collect())
+        PemSource::Text(certificates.iter().map(block).collect())
     }
 
     /// Returns an X.509 v1 certificate and its key.
-    fn old(issuer: &Issuer) -> (Pem, Pem) {
+    fn old(issuer: &Issuer) -> (PemSource, PemSource) {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         let new = params.signed_by(&key, issuer).unwrap();
         let old = to_v1(new.der(), issuer.key());
-        (pem(&[old]), Pem::Text(key.serialize_pem()))
+        (pem(&[old]), PemSource::Text(key.serialize_pem()))
     }
 
-    fn own(issuer: &Issuer) -> (Pem, Pem) {
+    fn own(issuer: &Issuer) -> (PemSource, PemSource) {
         (
             pem(&[issuer.der().clone()]),
-            Pem::Text(issuer.key().serialize_pem()),
+            PemSource::Text(issuer.key().serialize_pem()),
         )
     }
 
-    fn settings(ca: Option<&Issuer>, identity: Option<(Pem, Pem)>, version: &str) -> Settings {
+    fn settings(
+        ca: Option<&Issuer>,
+        identity: Option<(PemSource, PemSource)>,
+        version: &str,
+    ) -> TlsSettings {
         let (certificate, key) = identity.unzip();
-        Settings {
+        TlsSettings {
             ca: ca.map(|ca| own(ca).0),
             certificate,
             key,
             max_version: version.to_owned(),
-            ..Settings::default()
+            ..TlsSettings::default()
         }
     }
 
@@ -395,7 +401,7 @@ mod tests {
         for version in ["1.2", "1.3"] {
             let identity = (
                 pem(&[leaf.der().clone()]),
-                Pem::Text(leaf_key.serialize_pem()),
+                PemSource::Text(leaf_key.serialize_pem()),
             );
             let server = settings(None, Some(identity), version);
             let server = ServerTls::new(server, ClientCertificates::Unasked, &[]).unwrap();

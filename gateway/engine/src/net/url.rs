@@ -9,14 +9,14 @@ use syntax::Secret;
 
 /// The credentials in a URL.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Account {
+pub struct UrlCredentials {
     /// The user name.
     pub name: String,
     /// The password; empty if there is none.
     pub password: Secret,
 }
 
-impl Account {
+impl UrlCredentials {
     /// The `Authorization` value for basic auth, marked as sensitive.
     pub fn basic(&self) -> HeaderValue {
         let text = STANDARD.encode(format!("{}:{}", self.name, self.password.expose()));
@@ -27,9 +27,9 @@ impl Account {
     }
 }
 
-impl fmt::Debug for Account {
+impl fmt::Debug for UrlCredentials {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Account({})", self.name)
+        write!(formatter, "UrlCredentials({})", self.name)
     }
 }
 
@@ -47,14 +47,14 @@ pub fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> {
 }
 
 /// Splits a URL into the URL without credentials, and the credentials.
-pub fn without_account(uri: &Uri) -> (Uri, Option<Account>) {
+pub fn without_account(uri: &Uri) -> (Uri, Option<UrlCredentials>) {
     let authority = uri.authority().map_or("", Authority::as_str);
     let Some((account, place)) = authority.rsplit_once('@') else {
         return (uri.clone(), None);
     };
     let text = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let (name, password) = account.split_once(':').unwrap_or((account, ""));
-    let account = Account {
+    let account = UrlCredentials {
         name: text(name),
         password: Secret::new(text(password)),
     };

@@ -22,7 +22,7 @@ const VERSION: u8 = 0xa0;
 
 /// The encoded parts of a certificate.
 #[derive(Debug)]
-pub(super) struct Certificate<'a> {
+pub(super) struct CertificateParts<'a> {
     /// The part that the issuer signed (`tbsCertificate`).
     signed: &'a [u8],
     /// Whether this is a v1 certificate, which has no extensions.
@@ -45,7 +45,7 @@ struct PublicKey<'a> {
     bits: &'a [u8],
 }
 
-impl<'a> Certificate<'a> {
+impl<'a> CertificateParts<'a> {
     /// Parses a certificate, or returns `None` if it is malformed.
     pub(super) fn parse(certificate: &'a CertificateDer<'_>) -> Option<Self> {
         let mut outer = DerReader(DerReader(certificate).take(SEQUENCE)?.content);
@@ -267,7 +267,7 @@ pub(super) mod tests {
         let at = |seconds| UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));
         let algorithms = default_provider().signature_verification_algorithms;
         for (certificate, is_v1) in [(new, false), (old, true)] {
-            let found = Certificate::parse(&certificate).unwrap();
+            let found = CertificateParts::parse(&certificate).unwrap();
             assert_eq!(found.is_v1, is_v1);
             assert_eq!(found.good, (946_598_400, 2_524_608_000));
             let times = [946_598_399, 946_598_400, 2_524_608_001];
@@ -289,7 +289,7 @@ pub(super) mod tests {
             &[0x30, 0x84, 1, 1, 1, 1],
             &[0x30, 5, 0x30, 9, 0, 0, 0],
         ] {
-            assert!(Certificate::parse(&CertificateDer::from(bytes.to_vec())).is_none());
+            assert!(CertificateParts::parse(&CertificateDer::from(bytes.to_vec())).is_none());
         }
     }
 }

@@ -16,7 +16,7 @@ const CACHE_BYTES: usize = 1 << 20;
 
 /// A compiled, fully anchored regular expression.
 #[derive(Clone)]
-pub struct Pattern {
+pub struct RelabelPattern {
     source: String,
     /// `None` for the default `(.*)`, which matches and captures everything.
     regex: Option<Regex>,
@@ -53,7 +53,7 @@ impl Captures {
     }
 }
 
-impl Pattern {
+impl RelabelPattern {
     /// The default pattern of a rule.
     pub const DEFAULT: &'static str = "(.*)";
 
@@ -111,13 +111,13 @@ impl Pattern {
     }
 }
 
-impl PartialEq for Pattern {
+impl PartialEq for RelabelPattern {
     fn eq(&self, other: &Self) -> bool {
         self.source == other.source
     }
 }
 
-impl fmt::Debug for Pattern {
+impl fmt::Debug for RelabelPattern {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{:?}", self.source)
     }
@@ -127,7 +127,7 @@ impl fmt::Debug for Pattern {
 ///
 /// # Errors
 ///
-/// As for [`Pattern::new`].
+/// As for [`RelabelPattern::new`].
 pub fn search(source: &str) -> Result<Regex, PatternError> {
     if source.len() > PATTERN_BYTES {
         return Err(PatternError(format!(
@@ -193,7 +193,7 @@ mod tests {
             ("", &[""], &["a"]),
         ];
         for (source, matching, others) in table {
-            let pattern = Pattern::new(source).unwrap();
+            let pattern = RelabelPattern::new(source).unwrap();
             for text in *matching {
                 assert!(pattern.is_match(text), "{source} does not match {text:?}");
             }
@@ -211,10 +211,10 @@ mod tests {
             (r"\pL{1000}\pL{1000}\pL{1000}", "compiles to more than"),
         ];
         for (source, reason) in table {
-            let error = Pattern::new(source).unwrap_err().to_string();
+            let error = RelabelPattern::new(source).unwrap_err().to_string();
             assert!(error.contains(reason) && !error.contains('\n'), "{error}");
         }
-        let error = Pattern::new(&"a".repeat(PATTERN_BYTES + 1)).unwrap_err();
+        let error = RelabelPattern::new(&"a".repeat(PATTERN_BYTES + 1)).unwrap_err();
         assert!(error.to_string().contains("split it"), "{error}");
     }
 }

@@ -5,11 +5,11 @@ use std::fmt::{self, Write};
 use md5::{Digest, Md5};
 use protos::prometheus::LabelSet;
 
-use super::{Scratch, pattern::Pattern, template::ReplacementTemplate};
+use super::{RelabelScratch, pattern::RelabelPattern, template::ReplacementTemplate};
 
 /// The action of a relabeling rule.
 #[derive(syntax::Keyword, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Action {
+pub enum RelabelAction {
     /// Sets `target_label` to `replacement` if `regex` matches the source labels.
     #[default]
     #[keyword("replace")]
@@ -48,9 +48,9 @@ pub enum Action {
 
 /// The settings of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub struct RuleSettings {
     /// The action to perform.
-    pub action: Action,
+    pub action: RelabelAction,
     /// The labels whose values are joined and matched.
     pub source_labels: Vec<String>,
     /// The separator between the joined values.
@@ -71,13 +71,13 @@ pub(super) const SEPARATOR: &str = ";";
 /// The default replacement.
 pub(super) const REPLACEMENT: &str = "$1";
 
-impl Default for Settings {
+impl Default for RuleSettings {
     fn default() -> Self {
         Self {
-            action: Action::default(),
+            action: RelabelAction::default(),
             source_labels: Vec::new(),
             separator: SEPARATOR.to_owned(),
-            regex: Pattern::DEFAULT.to_owned(),
+            regex: RelabelPattern::DEFAULT.to_owned(),
             modulus: 0,
             target_label: String::new(),
             replacement: REPLACEMENT.to_owned(),
@@ -104,33 +104,33 @@ impl std::error::Error for RuleError {}
 
 /// A compiled rule.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Rule {
-    settings: Settings,
-    pattern: Pattern,
+pub struct RelabelRule {
+    settings: RuleSettings,
+    pattern: RelabelPattern,
     target: ReplacementTemplate,
     replacement: ReplacementTemplate,
 }
 
-impl Action {
+impl RelabelAction {
     fn is_equality(self) -> bool {
         matches!(self, Self::KeepEqual | Self::DropEqual)
     }
 
     fn needs_target(self) -> bool {
-        use Action::{HashMod, Lowercase, Replace, Uppercase};
+        use RelabelAction::{HashMod, Lowercase, Replace, Uppercase};
         self.is_equality() || matches!(self, HashMod | Lowercase | Replace | Uppercase)
     }
 }
 
-impl Rule {
+impl RelabelRule {
     /// Compiles a rule.
     ///
     /// # Errors
     ///
     /// If an argument is missing, invalid or has no effect for the action.
-    pub fn new(settings: Settings) -> Result<Self, RuleError> {
+    pub fn new(settings: RuleSettings) -> Result<Self, RuleError> {
         check(&settings)?;
-        let pattern = Pattern::new(&settings.regex);
+        let pattern = RelabelPattern::new(&settings.regex);
         let pattern = pattern.map_err(|error| RuleError {
             argument: "regex",
             message: error.to_string(),
@@ -144,31 +144,31 @@ impl Rule {
     }
 
     /// Applies the rule, and returns whether to keep the label set.
-    pub fn apply(&self, labels: &mut LabelSet, scratch: &mut Scratch) -> bool {
+    pub fn apply(&self, labels: &mut LabelSet, scratch: &mut RelabelScratch) -> bool {
         let target = &self.settings.target_label;
         match self.settings.action {
-            Action::LabelMap => self.map(labels, scratch),
-            Action::LabelDrop => labels.retain(|name, _| !self.pattern.is_match(name)),
-            Action::LabelKeep => labels.retain(|name, _| self.pattern.is_match(name)),
+            RelabelAction::LabelMap => self.map(labels, scratch),
+            RelabelAction::LabelDrop => labels.retain(|name, _| !self.pattern.is_match(name)),
+            RelabelAction::LabelKeep => labels.retain(|name, _| self.pattern.is_match(name)),
             action => {
                 self.join(labels, &mut scratch.value);
                 let value = scratch.value.as_str();
                 match action {
-                    Action::Keep => return self.pattern.is_match(value),
-                    Action::Drop => return !self.pattern.is_match(value),
-                    Action::KeepEqual => return labels.get(target) == value,
-                    Action::DropEqual => return labels.get(target) != value,
-                    Action::HashMod => {
+                    RelabelAction::Keep => return self.pattern.is_match(value),
+                    RelabelAction::Drop => return !self.pattern.is_match(value),
+                    RelabelAction::KeepEqual => return labels.get(target) == value,
+                    RelabelAction::DropEqual => return labels.get(target) != value,
+                    RelabelAction::HashMod => {
                         scratch.text.clear();
                         // Writing to a String cannot fail.
                         let _ = write!(scratch.text, "{}", hash(value) % self.settings.modulus);
                         labels.set(target, &scratch.text);
                     }
-                    Action::Lowercase => {
+                    RelabelAction::Lowercase => {
                         letters(value, lower, &mut scratch.letters);
                         labels.set(target, &scratch.letters);
                     }
-                    Action::Uppercase => {
+                    RelabelAction::Uppercase => {
                         letters(value, upper, &mut scratch.letters);
                         labels.set(target, &scratch.letters);
                     }
@@ -190,7 +190,7 @@ impl Rule {
         }
     }
 
-    fn replace(&self, labels: &mut LabelSet, scratch: &mut Scratch) {
+    fn replace(&self, labels: &mut LabelSet, scratch: &mut RelabelScratch) {
         let Some(captures) = self.pattern.captures(&scratch.value) else {
             return;
         };
@@ -205,7 +205,7 @@ impl Rule {
     }
 
     /// Implements `labelmap`. All names are matched before any label is overwritten.
-    fn map(&self, labels: &mut LabelSet, scratch: &mut Scratch) {
+    fn map(&self, labels: &mut LabelSet, scratch: &mut RelabelScratch) {
         labels.sort();
         scratch.renamed.clear();
         for (name, value) in labels.iter() {
@@ -265,33 +265,33 @@ fn single(mut letters: impl Iterator<Item = char>, unchanged: char) -> char {
 }
 
 /// Validates a rule as Alloy does.
-fn check(settings: &Settings) -> Result<(), RuleError> {
+fn check(settings: &RuleSettings) -> Result<(), RuleError> {
     let wrong = |argument, message: String| Err(RuleError { argument, message });
     let action = settings.action;
     let word = action.as_str();
-    let has_pattern = settings.regex != Pattern::DEFAULT;
+    let has_pattern = settings.regex != RelabelPattern::DEFAULT;
     let has_replacement = settings.replacement != REPLACEMENT;
-    if action == Action::HashMod && settings.modulus == 0 {
+    if action == RelabelAction::HashMod && settings.modulus == 0 {
         return wrong("modulus", format!("must be above 0 for {word}"));
     }
     if action.needs_target() && settings.target_label.is_empty() {
         return wrong("target_label", format!("is required for {word}"));
     }
     let has_group = |text: &str| text.contains('$');
-    if action == Action::Replace && has_group(&settings.target_label) {
+    if action == RelabelAction::Replace && has_group(&settings.target_label) {
         check_template("target_label", &settings.target_label)?;
     }
-    if action == Action::LabelMap {
+    if action == RelabelAction::LabelMap {
         check_template("replacement", &settings.replacement)?;
     }
-    let writes_letters = matches!(action, Action::Lowercase | Action::Uppercase);
+    let writes_letters = matches!(action, RelabelAction::Lowercase | RelabelAction::Uppercase);
     if (writes_letters || action.is_equality()) && has_replacement {
         return wrong(
             "replacement",
             format!("has no meaning for {word}; remove it"),
         );
     }
-    let of_names = matches!(action, Action::LabelDrop | Action::LabelKeep);
+    let of_names = matches!(action, RelabelAction::LabelDrop | RelabelAction::LabelKeep);
     let others: &[(&'static str, bool)] = &[
         (
             "source_labels",

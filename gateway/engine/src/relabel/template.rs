@@ -1,6 +1,6 @@
 //! Replacement templates with `$1` and `${name}`.
 
-use super::pattern::{Captures, Pattern};
+use super::pattern::{Captures, RelabelPattern};
 
 /// A template that follows Go's rules: a name extends over all letters, digits and underscores
 /// (`$1x` is the group `1x`), and both `$$` and a `$` without a name are a literal dollar sign.
@@ -18,7 +18,7 @@ enum TemplateSegment {
 
 impl ReplacementTemplate {
     /// Parses a template for the groups of `pattern`.
-    pub(super) fn new(source: &str, pattern: &Pattern) -> Self {
+    pub(super) fn new(source: &str, pattern: &RelabelPattern) -> Self {
         let mut pieces = Vec::new();
         let mut text = String::new();
         let mut rest = source;
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn duplicate_group_name_refers_to_the_group_that_matched() {
-        let pattern = Pattern::new("(?P<port>[0-9]+)|.*:(?P<port>[0-9]+)").unwrap();
+        let pattern = RelabelPattern::new("(?P<port>[0-9]+)|.*:(?P<port>[0-9]+)").unwrap();
         let mut out = String::new();
         let captures = pattern.captures("host:80").unwrap();
         ReplacementTemplate::new("${port}", &pattern).expand(&captures, "host:80", &mut out);
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn templates_expand_as_in_go() {
-        let pattern = Pattern::new("(?P<first>a+)(b)?").unwrap();
+        let pattern = RelabelPattern::new("(?P<first>a+)(b)?").unwrap();
         let captures = pattern.captures("aa").unwrap();
         let table = [
             ("$1", "aa"),

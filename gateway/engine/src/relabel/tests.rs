@@ -32,29 +32,29 @@ struct RuleSpec {
     replacement: Option<String>,
 }
 
-const ACTIONS: [Action; 11] = [
-    Action::Replace,
-    Action::Keep,
-    Action::Drop,
-    Action::KeepEqual,
-    Action::DropEqual,
-    Action::HashMod,
-    Action::LabelMap,
-    Action::LabelDrop,
-    Action::LabelKeep,
-    Action::Lowercase,
-    Action::Uppercase,
+const ACTIONS: [RelabelAction; 11] = [
+    RelabelAction::Replace,
+    RelabelAction::Keep,
+    RelabelAction::Drop,
+    RelabelAction::KeepEqual,
+    RelabelAction::DropEqual,
+    RelabelAction::HashMod,
+    RelabelAction::LabelMap,
+    RelabelAction::LabelDrop,
+    RelabelAction::LabelKeep,
+    RelabelAction::Lowercase,
+    RelabelAction::Uppercase,
 ];
 
-fn action(word: &str) -> Action {
+fn action(word: &str) -> RelabelAction {
     let found = ACTIONS.into_iter().find(|action| action.as_str() == word);
     found.unwrap_or_else(|| panic!("no action {word}"))
 }
 
 impl RuleSpec {
-    fn compile(self) -> Rule {
-        let default = Settings::default();
-        Rule::new(Settings {
+    fn compile(self) -> RelabelRule {
+        let default = RuleSettings::default();
+        RelabelRule::new(RuleSettings {
             action: self.action.as_deref().map_or(default.action, action),
             source_labels: self.source_labels,
             separator: self.separator.unwrap_or(default.separator),
@@ -78,7 +78,7 @@ fn map(labels: &LabelSet) -> BTreeMap<String, String> {
 fn rules_match_prometheus() {
     let cases: Vec<RelabelCase> = serde_json::from_str(GOLDEN).unwrap();
     assert!(cases.len() > 50);
-    let mut scratch = Scratch::default();
+    let mut scratch = RelabelScratch::default();
     for action in ACTIONS {
         let is_tried = cases
             .iter()
@@ -87,7 +87,7 @@ fn rules_match_prometheus() {
         assert!(is_tried, "{action:?}");
     }
     for case in cases {
-        let rules = Rules::new(case.rules.into_iter().map(RuleSpec::compile));
+        let rules = RelabelRules::new(case.rules.into_iter().map(RuleSpec::compile));
         let mut labels: LabelSet = case.labels.iter().collect();
         let kept = rules.apply(&mut labels, &mut scratch);
         let found = kept.then(|| map(&labels));
@@ -97,98 +97,110 @@ fn rules_match_prometheus() {
 
 #[test]
 fn invalid_rules_name_the_argument() {
-    let of = |action| Settings {
+    let of = |action| RuleSettings {
         action,
-        ..Settings::default()
+        ..RuleSettings::default()
     };
-    let target = |action, target: &str| Settings {
+    let target = |action, target: &str| RuleSettings {
         target_label: target.to_owned(),
         ..of(action)
     };
     let table = [
-        (of(Action::Replace), "target_label is required"),
-        (of(Action::Lowercase), "target_label is required"),
-        (of(Action::KeepEqual), "target_label is required"),
-        (target(Action::HashMod, "x"), "modulus must be above 0"),
-        (target(Action::Replace, "a-$1"), "target_label is \"a-$1\""),
-        (target(Action::Replace, "${1"), "target_label is \"${1\""),
+        (of(RelabelAction::Replace), "target_label is required"),
+        (of(RelabelAction::Lowercase), "target_label is required"),
+        (of(RelabelAction::KeepEqual), "target_label is required"),
         (
-            target(Action::LabelDrop, "x"),
+            target(RelabelAction::HashMod, "x"),
+            "modulus must be above 0",
+        ),
+        (
+            target(RelabelAction::Replace, "a-$1"),
+            "target_label is \"a-$1\"",
+        ),
+        (
+            target(RelabelAction::Replace, "${1"),
+            "target_label is \"${1\"",
+        ),
+        (
+            target(RelabelAction::LabelDrop, "x"),
             "target_label has no meaning",
         ),
         (
-            Settings {
+            RuleSettings {
                 source_labels: vec!["a".to_owned()],
-                ..of(Action::LabelKeep)
+                ..of(RelabelAction::LabelKeep)
             },
             "source_labels has no meaning",
         ),
         (
-            Settings {
+            RuleSettings {
                 regex: "a".to_owned(),
-                ..target(Action::DropEqual, "x")
+                ..target(RelabelAction::DropEqual, "x")
             },
             "regex has no meaning",
         ),
         (
-            Settings {
+            RuleSettings {
                 separator: "-".to_owned(),
-                ..target(Action::DropEqual, "x")
+                ..target(RelabelAction::DropEqual, "x")
             },
             "separator has no meaning",
         ),
         (
-            Settings {
+            RuleSettings {
                 replacement: "y".to_owned(),
-                ..target(Action::Uppercase, "x")
+                ..target(RelabelAction::Uppercase, "x")
             },
             "replacement has no meaning",
         ),
         (
-            Settings {
+            RuleSettings {
                 replacement: "a b".to_owned(),
-                ..of(Action::LabelMap)
+                ..of(RelabelAction::LabelMap)
             },
             "replacement is",
         ),
         (
-            Settings {
+            RuleSettings {
                 replacement: String::new(),
-                ..of(Action::LabelMap)
+                ..of(RelabelAction::LabelMap)
             },
             "replacement is",
         ),
         (
-            Settings {
+            RuleSettings {
                 regex: "(".to_owned(),
-                ..of(Action::Keep)
+                ..of(RelabelAction::Keep)
             },
             "regex",
         ),
     ];
     for (settings, expected) in table {
-        let error = Rule::new(settings).unwrap_err().to_string();
+        let error = RelabelRule::new(settings).unwrap_err().to_string();
         assert!(error.starts_with(expected), "{error}, not {expected}");
     }
     for good in [
-        target(Action::Replace, "${1}_x$2"),
-        target(Action::Replace, "service.name"),
-        of(Action::LabelMap),
-        of(Action::Keep),
+        target(RelabelAction::Replace, "${1}_x$2"),
+        target(RelabelAction::Replace, "service.name"),
+        of(RelabelAction::LabelMap),
+        of(RelabelAction::Keep),
     ] {
-        Rule::new(good).unwrap();
+        RelabelRule::new(good).unwrap();
     }
 }
 
 #[test]
 fn rules_convert_to_and_from_a_value() {
-    let rules = Rules::new([Rule::new(Settings {
-        action: Action::Keep,
-        ..Settings::default()
+    let rules = RelabelRules::new([RelabelRule::new(RuleSettings {
+        action: RelabelAction::Keep,
+        ..RuleSettings::default()
     })
     .unwrap()]);
     let value = rules.to_value();
-    assert_eq!(Rules::from_value(&value).unwrap(), rules);
-    assert_eq!(Rules::from_value(&Value::Null).unwrap(), Rules::default());
-    assert!(Rules::from_value(&Value::from("x")).is_err());
+    assert_eq!(RelabelRules::from_value(&value).unwrap(), rules);
+    assert_eq!(
+        RelabelRules::from_value(&Value::Null).unwrap(),
+        RelabelRules::default()
+    );
+    assert!(RelabelRules::from_value(&Value::from("x")).is_err());
 }

@@ -39,7 +39,7 @@ pub async fn quietly<F: Future>(future: F) -> F::Output {
 
 /// A log line, without its line ending.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OwnLine {
+pub struct InternalLogLine {
     /// The time in nanoseconds since the Unix epoch.
     pub time_nanoseconds: i64,
     /// The formatted line.
@@ -60,7 +60,7 @@ struct LogBufferState {
 
 #[derive(Debug)]
 struct LineBuffer {
-    lines: VecDeque<OwnLine>,
+    lines: VecDeque<InternalLogLine>,
     bytes: usize,
     lost: u64,
     /// Whether lines are buffered. This is true at startup, because the configuration may forward
@@ -83,7 +83,7 @@ impl Default for LineBuffer {
 }
 
 impl LineBuffer {
-    fn push(&mut self, line: OwnLine) {
+    fn push(&mut self, line: InternalLogLine) {
         self.bytes += line.text.len();
         self.lines.push_back(line);
         while self.lines.len() > LINES_MAX || self.bytes > BYTES_MAX {
@@ -104,11 +104,11 @@ impl LineBuffer {
 
 impl InternalLogBuffer {
     /// Subscribes to buffered and future lines, replacing any previous subscription.
-    pub fn want(&self) -> WantedLines {
+    pub fn want(&self) -> LogSubscription {
         let mut buffer = self.shared.buffer();
         buffer.subscription += 1;
         buffer.is_open = true;
-        WantedLines {
+        LogSubscription {
             shared: self.shared.clone(),
             number: buffer.subscription,
         }
@@ -130,15 +130,15 @@ impl InternalLogBuffer {
 
 /// A subscription to log lines.
 #[derive(Debug)]
-pub struct WantedLines {
+pub struct LogSubscription {
     shared: Arc<LogBufferState>,
     number: u64,
 }
 
-impl WantedLines {
+impl LogSubscription {
     /// Waits for lines and returns at most `most`, oldest first. Returns none once the subscription
     /// is replaced.
-    pub async fn take(&self, most: usize) -> Vec<OwnLine> {
+    pub async fn take(&self, most: usize) -> Vec<InternalLogLine> {
         loop {
             let more = self.shared.more.notified();
             {
@@ -155,7 +155,7 @@ impl WantedLines {
     }
 
     /// Returns the buffered lines without waiting.
-    pub fn rest(&self) -> Vec<OwnLine> {
+    pub fn rest(&self) -> Vec<InternalLogLine> {
         let mut buffer = self.shared.buffer();
         if buffer.subscription == self.number {
             take(&mut buffer, LINES_MAX)
@@ -170,7 +170,7 @@ impl WantedLines {
     }
 }
 
-impl Drop for WantedLines {
+impl Drop for LogSubscription {
     fn drop(&mut self) {
         let mut buffer = self.shared.buffer();
         if buffer.subscription == self.number {
@@ -179,9 +179,9 @@ impl Drop for WantedLines {
     }
 }
 
-fn take(buffer: &mut LineBuffer, most: usize) -> Vec<OwnLine> {
+fn take(buffer: &mut LineBuffer, most: usize) -> Vec<InternalLogLine> {
     let count = buffer.lines.len().min(most);
-    let taken: Vec<OwnLine> = buffer.lines.drain(..count).collect();
+    let taken: Vec<InternalLogLine> = buffer.lines.drain(..count).collect();
     buffer.bytes -= taken.iter().map(|line| line.text.len()).sum::<usize>();
     taken
 }
@@ -200,7 +200,7 @@ impl LogBufferState {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        buffer.push(OwnLine {
+        buffer.push(InternalLogLine {
             time_nanoseconds: i64::try_from(now.as_nanos()).unwrap_or(i64::MAX),
             text: String::from_utf8_lossy(text).trim_end().to_owned(),
         });
@@ -284,7 +284,7 @@ impl Collector for DroppedCounter {
 mod tests {
     use super::*;
 
-    fn messages(lines: &[OwnLine]) -> Vec<&str> {
+    fn messages(lines: &[InternalLogLine]) -> Vec<&str> {
         lines.iter().map(|line| &*line.text).collect()
     }
 

@@ -41,7 +41,7 @@ const VALUE_LENGTH_MAX: usize = 512;
 
 /// The minimum level to log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Keyword)]
-pub enum Level {
+pub enum LogLevel {
     /// Errors only.
     #[keyword("error")]
     Error,
@@ -59,7 +59,7 @@ pub enum Level {
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Keyword)]
-pub enum Format {
+pub enum LogFormat {
     /// `ts=... level=info msg="..." key=value`
     #[default]
     #[keyword("logfmt", "")]
@@ -73,9 +73,9 @@ pub enum Format {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogSettings {
     /// The minimum level to log.
-    pub level: Level,
+    pub level: LogLevel,
     /// The format of log lines.
-    pub format: Format,
+    pub format: LogFormat,
 }
 
 /// The log target for lines that display telemetry. They are never forwarded as telemetry, which
@@ -138,7 +138,7 @@ impl Logs {
     fn made() -> (Self, Layers) {
         let settings = LogSettings::default();
         let (filter, handle) = reload::Layer::new(filter(settings.level));
-        let is_json = Arc::new(AtomicBool::new(settings.format == Format::Json));
+        let is_json = Arc::new(AtomicBool::new(settings.format == LogFormat::Json));
         let lines = InternalLogBuffer::default();
         let line = LineFormatter {
             is_json: is_json.clone(),
@@ -160,7 +160,7 @@ impl Logs {
 
     /// Applies the settings of a `logging` block.
     pub fn apply(&self, settings: LogSettings) {
-        let is_json = settings.format == Format::Json;
+        let is_json = settings.format == LogFormat::Json;
         self.is_json.store(is_json, Ordering::Relaxed);
         // This fails only if the subscriber is gone.
         let _ = self.filter.reload(filter(settings.level));
@@ -177,12 +177,12 @@ impl Logs {
     }
 }
 
-fn filter(level: Level) -> EnvFilter {
+fn filter(level: LogLevel) -> EnvFilter {
     let (ours, others) = match level {
-        Level::Error => ("error", "error"),
-        Level::Warn => ("warn", "warn"),
-        Level::Info => ("info", "warn"),
-        Level::Debug => ("debug", "info"),
+        LogLevel::Error => ("error", "error"),
+        LogLevel::Warn => ("warn", "warn"),
+        LogLevel::Info => ("info", "warn"),
+        LogLevel::Debug => ("debug", "info"),
     };
     let own = OWN.map(|name| format!("{name}={ours}")).join(",");
     EnvFilter::new(format!("{others},{own}"))

@@ -36,7 +36,7 @@ pub struct MetricsEndpoint {
 
 /// The parameters of a scrape.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Query {
+pub struct ScrapeQuery {
     /// The decoded query parameters, in order.
     parameters: Vec<(String, String)>,
     /// The scrape timeout, if the scraper sent one.
@@ -47,7 +47,7 @@ pub struct Query {
 pub const TIMEOUT_HEADER: HeaderName =
     HeaderName::from_static("x-prometheus-scrape-timeout-seconds");
 
-impl Query {
+impl ScrapeQuery {
     /// Reads the parameters from a request's URL and headers.
     pub fn of(url: &Uri, headers: &HeaderMap) -> Self {
         let pairs = url.query().unwrap_or_default().split('&');
@@ -83,7 +83,7 @@ impl Query {
 /// The future of a scrape.
 pub type MetricsFuture = Pin<Box<dyn Future<Output = Result<MetricsEndpoint, String>> + Send>>;
 
-type Show = Arc<dyn Fn(&Query) -> MetricsFuture + Send + Sync>;
+type Show = Arc<dyn Fn(&ScrapeQuery) -> MetricsFuture + Send + Sync>;
 
 /// The registered endpoints. Cheap to clone.
 #[derive(Clone, Default)]
@@ -108,7 +108,7 @@ impl MetricsEndpoints {
     pub fn open<F>(
         &self,
         id: &str,
-        show: impl Fn(&Query) -> F + Send + Sync + 'static,
+        show: impl Fn(&ScrapeQuery) -> F + Send + Sync + 'static,
     ) -> EndpointGuard
     where
         F: Future<Output = Result<MetricsEndpoint, String>> + Send + 'static,
@@ -126,12 +126,12 @@ impl MetricsEndpoints {
 
     /// Starts a scrape of `url`, or returns `None` if it has no handler. Dropping the future
     /// cancels the scrape.
-    pub fn look(&self, url: &Uri, headers: &HeaderMap) -> Option<MetricsFuture> {
+    pub fn scrape(&self, url: &Uri, headers: &HeaderMap) -> Option<MetricsFuture> {
         let shown = self.shared.shown.read();
         let shown = shown.unwrap_or_else(PoisonError::into_inner);
         let show = shown.get(url.path()).map(|(_, show)| show.clone());
         drop(shown);
-        show.map(|show| show(&Query::of(url, headers)))
+        show.map(|show| show(&ScrapeQuery::of(url, headers)))
     }
 
     fn with<T>(&self, action: impl FnOnce(&mut HashMap<String, (u64, Show)>) -> T) -> T {
@@ -177,7 +177,7 @@ mod tests {
     async fn latest_registration_serves_the_path() {
         let metrics_endpoints = MetricsEndpoints::default();
         let show = |body: &'static str| {
-            move |query: &Query| {
+            move |query: &ScrapeQuery| {
                 let (all, patience) = (query.all("a"), query.patience);
                 let body = format!("{body} {:?} {patience:?}", all.collect::<Vec<_>>());
                 let exhibit = MetricsEndpoint {
@@ -195,7 +195,7 @@ mod tests {
             .parse()
             .unwrap();
         let headers = HeaderMap::from_iter([(TIMEOUT_HEADER, HeaderValue::from_static("9.5"))]);
-        let look = async || match metrics_endpoints.look(&url, &headers) {
+        let look = async || match metrics_endpoints.scrape(&url, &headers) {
             Some(shown) => String::from_utf8(shown.await.unwrap().body.to_vec()).unwrap(),
             None => "nothing".to_owned(),
         };

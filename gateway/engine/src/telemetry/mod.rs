@@ -11,12 +11,12 @@ mod renamed;
 mod spans;
 
 pub use classic::{CLASSIC, classic, wants_open_metrics};
-pub use lines::{InternalLogBuffer, OwnLine, WantedLines, quietly};
+pub use lines::{InternalLogBuffer, InternalLogLine, LogSubscription, quietly};
 pub use live::LiveDebugging;
-pub use logs::{Format, Level, LogSettings, Logs, SHOWN};
+pub use logs::{LogFormat, LogLevel, LogSettings, Logs, SHOWN};
 pub use metrics::{Metrics, OPEN_METRICS};
 pub use metrics_endpoints::{
-    EndpointGuard, IN_PROCESS_ADDRESS, MetricsEndpoint, MetricsEndpoints, MetricsFuture, Query,
-    TIMEOUT_HEADER,
+    EndpointGuard, IN_PROCESS_ADDRESS, MetricsEndpoint, MetricsEndpoints, MetricsFuture,
+    ScrapeQuery, TIMEOUT_HEADER,
 };
 pub use spans::{SERVICE_NAME, Sampling, SpanSubscription, TracingHandle, is_sampled, resource};

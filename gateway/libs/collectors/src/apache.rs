@@ -8,7 +8,7 @@ use protos::prometheus::{
     exposition::Exposition,
 };
 
-use crate::page::Page;
+use crate::page::ExpositionWriter;
 
 /// Status field, metric name, optional label, HELP text and metric type.
 type Row = (
@@ -153,7 +153,7 @@ const STATES: [(char, &str); 11] = [
 
 /// Writes `apache_up` and the metrics of a status page. `status` is `None` if the request failed.
 pub fn write(status: Option<&str>, exposition: &mut Exposition) {
-    let mut page = Page::new(exposition);
+    let mut page = ExpositionWriter::new(exposition);
     let is_up = f64::from(u8::from(status.is_some()));
     page.gauge(
         "apache_up",
@@ -234,7 +234,7 @@ fn number(version: &str) -> Option<f64> {
     format!("{major}.{minor:0>2}{patch:0>3}").parse().ok()
 }
 
-fn scores(scoreboard: &str, page: &mut Page) {
+fn scores(scoreboard: &str, page: &mut ExpositionWriter) {
     let mut counts: BTreeMap<String, f64> = BTreeMap::new();
     for (_, state) in STATES {
         counts.insert(state.to_owned(), 0.0);
@@ -251,7 +251,7 @@ fn scores(scoreboard: &str, page: &mut Page) {
 }
 
 /// Writes lines such as `ProxyBalancer[0]Worker[1]Elected: 5808`.
-fn balancers(lines: &[(&str, &str)], page: &mut Page) {
+fn balancers(lines: &[(&str, &str)], page: &mut ExpositionWriter) {
     let (mut balancer, mut worker) = ("UNKNOWN", "UNKNOWN");
     for (name, value) in lines
         .iter()

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::{
     log_once::LogOnce,
-    page::{Labels, Page},
+    page::{ExpositionWriter, Labels},
     web::{HttpTransport, PATH, RequestError},
 };
 
@@ -26,7 +26,7 @@ const DEFAULT_CONCURRENCY: usize = 50;
 
 /// Options of the Consul collector.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct ConsulOptions {
     /// Whether any server may respond, even one that lags.
     pub allow_stale: bool,
     /// Whether the leader must confirm its leadership.
@@ -45,17 +45,17 @@ pub struct Options {
 
 /// The Consul collector.
 #[derive(Debug)]
-pub struct Consul {
+pub struct ConsulCollector {
     web: HttpTransport,
     /// The agent's address, for logging.
     place: String,
-    options: Options,
+    options: ConsulOptions,
     said: LogOnce,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Member {
+struct AgentMember {
     name: String,
     status: f64,
     #[serde(default, deserialize_with = "or_default")]
@@ -64,7 +64,7 @@ struct Member {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Check {
+struct HealthCheck {
     node: String,
     #[serde(rename = "CheckID")]
     id: String,
@@ -79,22 +79,22 @@ struct Check {
 /// A service on a node.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Instance {
-    node: Node,
-    service: Service,
+struct ServiceInstance {
+    node: CatalogNode,
+    service: CatalogService,
     #[serde(default, deserialize_with = "or_default")]
-    checks: Vec<Check>,
+    checks: Vec<HealthCheck>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Node {
+struct CatalogNode {
     node: String,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Service {
+struct CatalogService {
     #[serde(rename = "ID")]
     id: String,
     #[serde(rename = "Service")]
@@ -105,7 +105,7 @@ struct Service {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Key {
+struct KvEntry {
     key: String,
     value: Option<String>,
 }
@@ -123,7 +123,14 @@ fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
 struct UniqueSeries(BTreeSet<Vec<String>>);
 
 impl UniqueSeries {
-    fn gauge(&mut self, page: &mut Page, name: &str, help: &str, labels: Labels, value: f64) {
+    fn gauge(
+        &mut self,
+        page: &mut ExpositionWriter,
+        name: &str,
+        help: &str,
+        labels: Labels,
+        value: f64,
+    ) {
         let series = labels.iter().map(|(_, value)| (*value).to_owned());
         if self
             .0
@@ -134,9 +141,9 @@ impl UniqueSeries {
     }
 }
 
-impl Consul {
+impl ConsulCollector {
     /// Creates the collector.
-    pub fn new(web: HttpTransport, place: String, options: Options) -> Self {
+    pub fn new(web: HttpTransport, place: String, options: ConsulOptions) -> Self {
         Self {
             web,
             place,
@@ -151,10 +158,10 @@ impl Consul {
             self.fetch::<Vec<String>>("/v1/status/peers"),
             self.fetch::<String>("/v1/status/leader"),
             self.query::<Vec<serde::de::IgnoredAny>>("/v1/catalog/nodes"),
-            self.fetch::<Vec<Member>>("/v1/agent/members"),
-            self.fetch::<Vec<Member>>("/v1/agent/members?wan=1"),
+            self.fetch::<Vec<AgentMember>>("/v1/agent/members"),
+            self.fetch::<Vec<AgentMember>>("/v1/agent/members?wan=1"),
             self.services(),
-            self.query::<Vec<Check>>("/v1/health/state/any"),
+            self.query::<Vec<HealthCheck>>("/v1/health/state/any"),
             self.keys(),
         );
         let is_whole = peers.is_some()
@@ -166,7 +173,7 @@ impl Consul {
             && checks.is_some()
             && keys.is_some();
 
-        let page = &mut Page::new(exposition);
+        let page = &mut ExpositionWriter::new(exposition);
         let help = "Whether all requests to Consul succeeded.";
         page.gauge("consul_up", help, &[], f64::from(u8::from(is_whole)));
         if let Some(peers) = peers {
@@ -247,10 +254,10 @@ impl Consul {
         answer.ok()
     }
 
-    async fn services(&self) -> Option<Services> {
+    async fn services(&self) -> Option<CatalogServices> {
         let names: BTreeMap<String, serde::de::IgnoredAny> =
             self.query("/v1/catalog/services").await?;
-        let mut services = Services {
+        let mut services = CatalogServices {
             count: names.len(),
             instances: Vec::new(),
             are_all: true,
@@ -263,7 +270,7 @@ impl Consul {
                 async move {
                     let path = format!("/v1/health/service/{}", utf8_percent_encode(&name, PATH));
                     let path = self.with_consistency(&path);
-                    let answer = self.decode::<Vec<Instance>>(&path).await;
+                    let answer = self.decode::<Vec<ServiceInstance>>(&path).await;
                     if let (Err(failure), Ok(mut why)) = (&answer, why.lock()) {
                         why.get_or_insert_with(|| failure.to_string());
                     }
@@ -302,7 +309,7 @@ impl Consul {
         }
         let prefix = utf8_percent_encode(prefix.trim_start_matches('/'), PATH);
         let path = self.with_consistency(&format!("/v1/kv/{prefix}?recurse"));
-        let answer = match self.decode::<Vec<Key>>(&path).await {
+        let answer = match self.decode::<Vec<KvEntry>>(&path).await {
             // No key has this prefix.
             Err(RequestError::Status {
                 status: StatusCode::NOT_FOUND,
@@ -321,15 +328,15 @@ impl Consul {
 }
 
 /// The services in the catalog.
-struct Services {
+struct CatalogServices {
     count: usize,
-    instances: Vec<Instance>,
+    instances: Vec<ServiceInstance>,
     /// Whether all requests succeeded.
     are_all: bool,
 }
 
-impl Services {
-    fn write(&self, once: &mut UniqueSeries, page: &mut Page) {
+impl CatalogServices {
+    fn write(&self, once: &mut UniqueSeries, page: &mut ExpositionWriter) {
         let help = "Number of services in the catalog.";
         page.gauge("consul_catalog_services", help, &[], count(self.count));
         for instance in &self.instances {
@@ -358,8 +365,8 @@ impl Services {
     }
 }
 
-impl Check {
-    fn write(&self, once: &mut UniqueSeries, page: &mut Page) {
+impl HealthCheck {
+    fn write(&self, once: &mut UniqueSeries, page: &mut ExpositionWriter) {
         let place = [("check", &*self.id), ("node", &self.node)];
         let service = [
             ("service_id", &*self.service_id),
@@ -420,8 +427,8 @@ mod tests {
     const WEB: &str = r#"[{"Node": {"Node": "n1"}, "Service": {"ID": "web-1", "Service": "web", "Tags": ["a", "a"]},
         "Checks": [{"Node": "n1", "CheckID": "c", "Name": "HTTP", "Status": "critical"}]}]"#;
 
-    fn options() -> Options {
-        Options {
+    fn options() -> ConsulOptions {
+        ConsulOptions {
             allow_stale: true,
             require_consistent: false,
             key_prefix: "limits".to_owned(),
@@ -433,7 +440,7 @@ mod tests {
     }
 
     async fn shown(answers: &[(&str, u16, &str)]) -> String {
-        let consul = Consul::new(serving(answers), "consul:8500".to_owned(), options());
+        let consul = ConsulCollector::new(serving(answers), "consul:8500".to_owned(), options());
         let mut page = Exposition::new();
         consul.collect(&mut page).await;
         page.finish()
@@ -522,7 +529,7 @@ mod tests {
     async fn missing_key_prefix_is_not_a_failure() {
         for (status, expected) in [(404, Some(Vec::new())), (500, None)] {
             let web = serving(&[("/v1/kv/limits?recurse&stale", status, "")]);
-            let consul = Consul::new(web, "consul:8500".to_owned(), options());
+            let consul = ConsulCollector::new(web, "consul:8500".to_owned(), options());
             assert_eq!(consul.keys().await, expected, "{status}");
         }
     }

@@ -13,7 +13,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{log_once::LogOnce, page::Page};
+use crate::{log_once::LogOnce, page::ExpositionWriter};
 
 /// Timeout for all queries together, shorter than the default scrape timeout.
 const LIMIT: Duration = Duration::from_secs(8);
@@ -39,14 +39,14 @@ const STATISTICS: [(&str, &str); 6] = [
 
 /// The dnsmasq collector.
 #[derive(Debug)]
-pub struct Dnsmasq {
+pub struct DnsmasqCollector {
     place: String,
     leases: PathBuf,
     shows_leases: bool,
     said: LogOnce,
 }
 
-impl Dnsmasq {
+impl DnsmasqCollector {
     /// Creates a collector for the server at `host:port` and its leases file.
     pub fn new(place: String, leases: PathBuf, shows_leases: bool) -> Self {
         Self {
@@ -59,7 +59,7 @@ impl Dnsmasq {
 
     /// Writes the metrics. Statistics and leases fail independently.
     pub async fn collect(&self, exposition: &mut Exposition) {
-        let mut page = Page::new(exposition);
+        let mut page = ExpositionWriter::new(exposition);
         let asked = timeout(LIMIT, self.statistics(&mut page)).await;
         let asked = asked.unwrap_or_else(|_| Err(format!("no response within {LIMIT:?}")));
         let is_up = f64::from(u8::from(asked.is_ok()));
@@ -79,7 +79,7 @@ impl Dnsmasq {
         }
     }
 
-    async fn statistics(&self, page: &mut Page<'_>) -> Result<(), String> {
+    async fn statistics(&self, page: &mut ExpositionWriter<'_>) -> Result<(), String> {
         let socket = self.connect_any().await?;
         for (name, help) in STATISTICS {
             let texts = query_txt(&socket, name).await?;
@@ -135,7 +135,7 @@ impl Dnsmasq {
         Err(last)
     }
 
-    fn leases(&self, page: &mut Page) -> Result<(), String> {
+    fn leases(&self, page: &mut ExpositionWriter) -> Result<(), String> {
         let text = match fs::read_to_string(&self.leases) {
             Ok(text) => text,
             // The file does not exist if DHCP is disabled.
@@ -243,7 +243,9 @@ mod tests {
         let leases = folder.path().join("leases");
         fs::write(&leases, "1700 00:01 10.0.0.2 host ff:00\nduid 00\n").unwrap();
         let mut page = Exposition::new();
-        Dnsmasq::new(place, leases, true).collect(&mut page).await;
+        DnsmasqCollector::new(place, leases, true)
+            .collect(&mut page)
+            .await;
         let text = page.finish();
         for line in [
             "dnsmasq_up 1",

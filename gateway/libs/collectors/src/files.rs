@@ -11,7 +11,7 @@ const TEXT_BYTES: usize = 8192;
 
 /// Mount points of the host's file systems, which differ inside a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Paths {
+pub struct HostPaths {
     /// `/proc`.
     pub proc: PathBuf,
     /// `/sys`.
@@ -22,7 +22,7 @@ pub struct Paths {
     pub udev: PathBuf,
 }
 
-impl Default for Paths {
+impl Default for HostPaths {
     fn default() -> Self {
         Self {
             proc: "/proc".into(),
@@ -33,28 +33,28 @@ impl Default for Paths {
     }
 }
 
-impl Paths {
+impl HostPaths {
     /// Reads a file under `/proc`.
     pub(crate) fn proc(&self, name: &str) -> io::Result<String> {
         text(&self.proc.join(name))
     }
 
     /// Lists the subdirectories of a directory under `/sys`.
-    pub(crate) fn sys(&self, name: &str) -> io::Result<Vec<Directory>> {
+    pub(crate) fn sys(&self, name: &str) -> io::Result<Vec<SysfsDirectory>> {
         subdirectories(&self.sys.join(name))
     }
 }
 
 /// A directory of attribute files that describes one kernel object.
 #[derive(Clone, Debug)]
-pub(crate) struct Directory {
+pub(crate) struct SysfsDirectory {
     /// The last component of the path.
     pub(crate) name: String,
     /// The full path.
     pub(crate) path: PathBuf,
 }
 
-impl Directory {
+impl SysfsDirectory {
     pub(crate) fn new(path: PathBuf) -> Self {
         let name = path.file_name().unwrap_or_default();
         Self {
@@ -102,14 +102,14 @@ pub(crate) fn text(path: &Path) -> io::Result<String> {
 }
 
 /// Lists subdirectories, including symlinks to directories, sorted by name.
-pub(crate) fn subdirectories(path: &Path) -> io::Result<Vec<Directory>> {
+pub(crate) fn subdirectories(path: &Path) -> io::Result<Vec<SysfsDirectory>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(path)? {
         let entry = entry?;
         let kind = entry.file_type()?;
         let path = entry.path();
         if kind.is_dir() || kind.is_symlink() && path.is_dir() {
-            found.push(Directory::new(path));
+            found.push(SysfsDirectory::new(path));
         }
     }
     found.sort_by(|a, b| a.name.cmp(&b.name));

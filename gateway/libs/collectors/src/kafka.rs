@@ -9,21 +9,21 @@ use std::{
 };
 
 use ::kafka::{
-    Cluster, Error,
-    cluster::{End, Metadata, Partition, Topics},
-    groups::{self, Group},
+    ClusterClient, KafkaError,
+    cluster::{ClusterMetadata, PartitionEnd, PartitionId, TopicSelection},
+    groups::{self, ConsumerGroup},
 };
 use futures::future::join_all;
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
-use crate::{log_once::LogOnce, page::Page};
+use crate::{log_once::LogOnce, page::ExpositionWriter};
 
 /// A filter on names.
 pub type Matches = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// Options of the Kafka collector.
-pub struct Options {
+pub struct KafkaOptions {
     /// Selects topics.
     pub topics: Matches,
     /// Selects consumer groups.
@@ -39,19 +39,19 @@ pub struct Options {
     pub ends_max: usize,
 }
 
-impl fmt::Debug for Options {
+impl fmt::Debug for KafkaOptions {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Options({:?})", self.labels)
+        write!(formatter, "KafkaOptions({:?})", self.labels)
     }
 }
 
 /// The Kafka collector.
 #[derive(Debug)]
-pub struct Kafka {
-    cluster: Cluster,
-    options: Options,
-    known: Mutex<Option<(Instant, Arc<Metadata>)>>,
-    history: Mutex<BTreeMap<Partition, History>>,
+pub struct KafkaCollector {
+    cluster: ClusterClient,
+    options: KafkaOptions,
+    known: Mutex<Option<(Instant, Arc<ClusterMetadata>)>>,
+    history: Mutex<BTreeMap<PartitionId, History>>,
     said: LogOnce,
 }
 
@@ -60,13 +60,13 @@ type History = VecDeque<(f64, i64)>;
 
 /// The committed offsets of a consumer group.
 struct GroupOffsets {
-    group: Group,
-    offsets: BTreeMap<Partition, i64>,
+    group: ConsumerGroup,
+    offsets: BTreeMap<PartitionId, i64>,
 }
 
-impl Kafka {
+impl KafkaCollector {
     /// Creates the collector.
-    pub fn new(cluster: Cluster, options: Options) -> Self {
+    pub fn new(cluster: ClusterClient, options: KafkaOptions) -> Self {
         Self {
             cluster,
             options,
@@ -80,24 +80,24 @@ impl Kafka {
     ///
     /// # Errors
     /// Fails if no broker responds.
-    pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), kafka::Error> {
+    pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), kafka::KafkaError> {
         let metadata = self.metadata().await?;
         let topics = metadata.topics.iter();
         let topics = topics.filter(|(name, _)| (self.options.topics)(name));
         let partitions = topics.flat_map(|(topic, partitions)| {
-            partitions.iter().map(|partition| Partition {
+            partitions.iter().map(|partition| PartitionId {
                 topic: topic.clone(),
                 number: partition.number,
             })
         });
-        let partitions: Vec<Partition> = partitions.collect();
+        let partitions: Vec<PartitionId> = partitions.collect();
         // Fetch committed offsets first, so that they cannot exceed the end offsets.
         let group_offsets = self.group_offsets(&metadata, &partitions).await;
         let ends = self.ends(&metadata, &partitions).await;
         let labels = self.options.labels.iter();
         let labels = labels.map(|(name, value)| (name.as_str(), value.as_str()));
         let mut metrics_group = MetricGroup {
-            page: Page::new(exposition),
+            page: ExpositionWriter::new(exposition),
             common: labels.collect(),
         };
         metrics_group.topics(&metadata, &self.options.topics, &ends);
@@ -115,7 +115,7 @@ impl Kafka {
         Ok(())
     }
 
-    async fn metadata(&self) -> Result<Arc<Metadata>, Error> {
+    async fn metadata(&self) -> Result<Arc<ClusterMetadata>, KafkaError> {
         let lock = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let known = lock().clone();
         if let Some((at, metadata)) = known
@@ -123,14 +123,14 @@ impl Kafka {
         {
             return Ok(metadata);
         }
-        let metadata = Arc::new(self.cluster.metadata(Topics::All, false).await?);
+        let metadata = Arc::new(self.cluster.metadata(TopicSelection::All, false).await?);
         *lock() = Some((Instant::now(), metadata.clone()));
         Ok(metadata)
     }
 
     /// Logs a broker's error once, and invalidates the metadata because leadership may have
     /// changed.
-    fn missing(&self, place: &str, why: Option<&Error>) {
+    fn missing(&self, place: &str, why: Option<&KafkaError>) {
         let why = why.map(ToString::to_string);
         if why.is_some() {
             *self.known.lock().unwrap_or_else(PoisonError::into_inner) = None;
@@ -143,10 +143,10 @@ impl Kafka {
 
     async fn group_offsets(
         &self,
-        metadata: &Metadata,
-        partitions: &[Partition],
+        metadata: &ClusterMetadata,
+        partitions: &[PartitionId],
     ) -> Vec<GroupOffsets> {
-        let all: BTreeSet<&Partition> = partitions.iter().collect();
+        let all: BTreeSet<&PartitionId> = partitions.iter().collect();
         let asked = metadata.brokers.values().map(async |place| {
             let asked = self.group_offsets_of(place, &all).await;
             self.missing(&format!("{place} (consumer groups)"), asked.as_ref().err());
@@ -158,8 +158,8 @@ impl Kafka {
     async fn group_offsets_of(
         &self,
         place: &str,
-        all: &BTreeSet<&Partition>,
-    ) -> Result<Vec<GroupOffsets>, Error> {
+        all: &BTreeSet<&PartitionId>,
+    ) -> Result<Vec<GroupOffsets>, KafkaError> {
         let client = self.cluster.client(place);
         let groups = groups::coordinated_by(&client, &self.options.groups).await?;
         let mut group_offsets = Vec::new();
@@ -167,20 +167,30 @@ impl Kafka {
             let wanted = all.iter().copied();
             let wanted = wanted
                 .filter(|partition| self.options.all_offsets || group.reads.contains(*partition));
-            let wanted: Vec<Partition> = wanted.cloned().collect();
+            let wanted: Vec<PartitionId> = wanted.cloned().collect();
             let offsets = groups::committed(&client, &group.name, &wanted).await?;
             group_offsets.push(GroupOffsets { group, offsets });
         }
         Ok(group_offsets)
     }
 
-    async fn ends(&self, metadata: &Metadata, partitions: &[Partition]) -> PartitionOffsets {
+    async fn ends(
+        &self,
+        metadata: &ClusterMetadata,
+        partitions: &[PartitionId],
+    ) -> PartitionOffsets {
         let leaders = metadata.by_leader(partitions).into_iter();
         let leaders = leaders.filter_map(|(place, partitions)| Some((place?, partitions)));
         let asked = leaders.map(async |(place, partitions)| {
             let client = self.cluster.client(&place);
-            let latest = self.cluster.ends(&client, &partitions, End::Latest).await;
-            let earliest = self.cluster.ends(&client, &partitions, End::Earliest).await;
+            let latest = self
+                .cluster
+                .ends(&client, &partitions, PartitionEnd::Latest)
+                .await;
+            let earliest = self
+                .cluster
+                .ends(&client, &partitions, PartitionEnd::Earliest)
+                .await;
             self.missing(&place, latest.as_ref().err().or(earliest.as_ref().err()));
             (latest.unwrap_or_default(), earliest.unwrap_or_default())
         });
@@ -196,13 +206,13 @@ impl Kafka {
 /// The oldest and newest offsets of partitions.
 #[derive(Default)]
 struct PartitionOffsets {
-    latest: HashMap<Partition, i64>,
-    earliest: HashMap<Partition, i64>,
+    latest: HashMap<PartitionId, i64>,
+    earliest: HashMap<PartitionId, i64>,
 }
 
 /// Writes metrics with the common labels.
 struct MetricGroup<'s> {
-    page: Page<'s>,
+    page: ExpositionWriter<'s>,
     common: Vec<(&'s str, &'s str)>,
 }
 
@@ -213,7 +223,7 @@ impl MetricGroup<'_> {
             .gauge(&format!("kafka_{name}"), help, &labels, value);
     }
 
-    fn topics(&mut self, metadata: &Metadata, is_wanted: &Matches, ends: &PartitionOffsets) {
+    fn topics(&mut self, metadata: &ClusterMetadata, is_wanted: &Matches, ends: &PartitionOffsets) {
         let count = metadata.brokers.len() as f64;
         self.gauge("brokers", "Number of brokers in the cluster.", &[], count);
         for (id, place) in &metadata.brokers {
@@ -230,7 +240,7 @@ impl MetricGroup<'_> {
             );
             self.gauge("topic_partitions", help, &[("topic", topic)], count);
             for replicas in partitions {
-                let partition = Partition {
+                let partition = PartitionId {
                     topic: topic.clone(),
                     number: replicas.number,
                 };
@@ -238,7 +248,8 @@ impl MetricGroup<'_> {
                     replicas.leader.is_some() && replicas.leader == replicas.all.first().copied();
                 let is_short = replicas.in_sync.len() < replicas.all.len();
                 let number = replicas.number.to_string();
-                let offset = |of: &HashMap<Partition, i64>| of.get(&partition).map(|at| *at as f64);
+                let offset =
+                    |of: &HashMap<PartitionId, i64>| of.get(&partition).map(|at| *at as f64);
                 for (name, help, value) in [
                     (
                         "current_offset",
@@ -289,7 +300,7 @@ impl MetricGroup<'_> {
         &mut self,
         reading: &GroupOffsets,
         ends: &PartitionOffsets,
-        history: &BTreeMap<Partition, History>,
+        history: &BTreeMap<PartitionId, History>,
         now: f64,
     ) {
         let GroupOffsets { group, offsets } = reading;
@@ -306,7 +317,7 @@ impl MetricGroup<'_> {
         for topic in topics {
             let (mut offset_sum, mut lag_sum) = (0, 0);
             // A partition without a committed offset is reported as -1.
-            let mut partitions: Vec<&Partition> = ends.latest.keys().collect();
+            let mut partitions: Vec<&PartitionId> = ends.latest.keys().collect();
             partitions.retain(|partition| {
                 partition.topic == *topic
                     && (offsets.contains_key(*partition)
@@ -399,9 +410,9 @@ fn time_of(history: &History, offset: i64) -> Option<(f64, &'static str)> {
 #[cfg(test)]
 mod tests {
     use ::kafka::{
-        Settings,
+        ClusterSettings,
         dial::{Dialer, Stream},
-        stand_in::Broker,
+        stand_in::MockBroker,
     };
     use tokio::net::TcpStream;
 
@@ -431,7 +442,7 @@ mod tests {
 
     #[tokio::test]
     async fn exposes_consumer_group_lag() {
-        let broker = Broker::start(&[("events", 2), ("secret", 1)]).await;
+        let broker = MockBroker::start(&[("events", 2), ("secret", 1)]).await;
         broker.commit("events", 0, 0);
         let dialer = Dialer::new(|place| {
             Box::pin(async move {
@@ -439,7 +450,7 @@ mod tests {
                 Ok(Box::new(stream?) as Stream)
             })
         });
-        let settings = Settings {
+        let settings = ClusterSettings {
             brokers: vec![broker.place()],
             client_id: "test".to_owned(),
             dialer,
@@ -447,7 +458,7 @@ mod tests {
             timeout: Duration::from_secs(5),
             idle_timeout: Duration::from_secs(60),
         };
-        let options = Options {
+        let options = KafkaOptions {
             topics: Box::new(|name| name != "secret"),
             groups: Box::new(|_| true),
             labels: vec![("cluster".to_owned(), "a".to_owned())],
@@ -455,7 +466,7 @@ mod tests {
             refresh_interval: Duration::from_secs(60),
             ends_max: 1000,
         };
-        let kafka = Kafka::new(Cluster::new(settings), options);
+        let kafka = KafkaCollector::new(ClusterClient::new(settings), options);
         let mut page = Exposition::new();
         kafka.collect(&mut page).await.unwrap();
         let text = page.finish();

@@ -12,7 +12,7 @@ use tokio::{
 use crate::{
     dial::{DialError, Dialer, Stream, limited},
     log_once::LogOnce,
-    page::{Labels, Page},
+    page::{ExpositionWriter, Labels},
 };
 
 /// Maximum response size. There are about 60 lines for each of up to 63 slab classes.
@@ -155,16 +155,16 @@ enum StatsError {
 
 /// The memcached collector.
 #[derive(Debug)]
-pub struct Memcached {
+pub struct MemcachedCollector {
     dialer: Dialer,
     place: String,
     limit: Duration,
     /// The connection, reused across collections. Concurrent collections wait for it.
-    kept: Mutex<Option<Connection>>,
+    kept: Mutex<Option<MemcachedConnection>>,
     said: LogOnce,
 }
 
-impl Memcached {
+impl MemcachedCollector {
     /// Creates a collector for `host:port` or a Unix socket path. `limit` is the request timeout.
     pub fn new(dialer: Dialer, place: String, limit: Duration) -> Self {
         Self {
@@ -178,7 +178,7 @@ impl Memcached {
 
     /// Collects and writes all metrics. If that fails, only `memcached_up` is written.
     pub async fn collect(&self, exposition: &mut Exposition) {
-        let mut page = Page::new(exposition);
+        let mut page = ExpositionWriter::new(exposition);
         let asked = self.fetch_stats().await;
         let why = asked.as_ref().err().map(ToString::to_string);
         if self.said.should_log("server", why.as_deref()) {
@@ -192,7 +192,7 @@ impl Memcached {
         }
     }
 
-    async fn fetch_stats(&self) -> Result<Report, StatsError> {
+    async fn fetch_stats(&self) -> Result<StatsReport, StatsError> {
         let mut kept = self.kept.lock().await;
         if let Some(mut connection) = kept.take() {
             // The server may have closed the connection, so reconnect on an error, but not after a
@@ -208,25 +208,25 @@ impl Memcached {
             }
         }
         let stream = self.dialer.dial(&self.place, self.limit).await?;
-        let mut connection = Connection(BufReader::new(stream));
+        let mut connection = MemcachedConnection(BufReader::new(stream));
         let report = connection.report(self.limit).await?;
         *kept = Some(connection);
         Ok(report)
     }
 }
 
-struct Connection(BufReader<Stream>);
+struct MemcachedConnection(BufReader<Stream>);
 
-impl std::fmt::Debug for Connection {
+impl std::fmt::Debug for MemcachedConnection {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("Connection")
     }
 }
 
-impl Connection {
-    async fn report(&mut self, limit: Duration) -> Result<Report, StatsError> {
+impl MemcachedConnection {
+    async fn report(&mut self, limit: Duration) -> Result<StatsReport, StatsError> {
         let asked = async {
-            Ok(Report {
+            Ok(StatsReport {
                 server: self.stats("stats").await?,
                 settings: self.stats("stats settings").await?,
                 slabs: self.stats("stats slabs").await?,
@@ -271,15 +271,15 @@ impl Connection {
 
 /// The responses to all `stats` commands.
 #[derive(Debug, Default)]
-struct Report {
+struct StatsReport {
     server: Stats,
     settings: Stats,
     slabs: Stats,
     items: Stats,
 }
 
-impl Report {
-    fn write(&self, page: &mut Page) {
+impl StatsReport {
+    fn write(&self, page: &mut ExpositionWriter) {
         let server = &self.server;
         let version = server.get("version").map_or("", String::as_str);
         page.info(
@@ -356,7 +356,13 @@ impl Report {
 /// HELP text of the command metrics.
 const COMMANDS_HELP: &str = "Number of commands by type and outcome.";
 
-fn commands(stats: &Stats, outcomes: &[&str], metric: &str, labels: Labels, page: &mut Page) {
+fn commands(
+    stats: &Stats,
+    outcomes: &[&str],
+    metric: &str,
+    labels: Labels,
+    page: &mut ExpositionWriter,
+) {
     let mut write = |command: &str, status: &str, count: f64| {
         let mut labels = labels.to_vec();
         labels.extend([("command", command), ("status", status)]);
@@ -386,7 +392,7 @@ fn commands(stats: &Stats, outcomes: &[&str], metric: &str, labels: Labels, page
 }
 
 /// Writes the statistics of a table that the server reported.
-fn rows(stats: &Stats, table: &str, labels: Labels, page: &mut Page) {
+fn rows(stats: &Stats, table: &str, labels: Labels, page: &mut ExpositionWriter) {
     for row in table.lines() {
         let mut words = row.splitn(4, ' ');
         let (Some(stat), Some(metric), Some(kind), Some(help)) =
@@ -470,7 +476,7 @@ mod tests {
         }
     }
 
-    async fn shown(memcached: &Memcached) -> String {
+    async fn shown(memcached: &MemcachedCollector) -> String {
         let mut page = Exposition::new();
         memcached.collect(&mut page).await;
         page.finish()
@@ -486,7 +492,7 @@ mod tests {
             tokio::spawn(serve(server, 8));
             Box::pin(async { Ok(Box::new(client) as Stream) })
         });
-        let memcached = Memcached::new(dialer, "cache:11211".to_owned(), LIMIT);
+        let memcached = MemcachedCollector::new(dialer, "cache:11211".to_owned(), LIMIT);
         for connections in [1, 1, 2] {
             let text = shown(&memcached).await;
             for line in [
@@ -518,7 +524,7 @@ mod tests {
     #[tokio::test]
     async fn unreachable_server_is_down() {
         let dialer = Dialer::new(|_| Box::pin(async { Err("connection refused".into()) }));
-        let memcached = Memcached::new(dialer, "cache:11211".to_owned(), LIMIT);
+        let memcached = MemcachedCollector::new(dialer, "cache:11211".to_owned(), LIMIT);
         assert!(shown(&memcached).await.ends_with("\nmemcached_up 0\n"));
     }
 }

@@ -21,7 +21,7 @@ use rustix::{
 };
 use tokio::time::Instant;
 
-use crate::files::Paths;
+use crate::files::HostPaths;
 
 /// The statistics of a file system, or the error text.
 pub(crate) type Size = Result<StatVfs, StatError>;
@@ -37,18 +37,18 @@ pub(crate) enum StatError {
 
 /// Mount points with a pending call, and when it started.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Mounts {
+pub(crate) struct PendingMounts {
     asked: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
-impl Mounts {
+impl PendingMounts {
     /// Queries each mount, with `timeout` per mount. Mounts that are already stuck come first in
     /// the result.
     pub(crate) fn sizes(
         &self,
-        mounts: impl Iterator<Item = Mount>,
+        mounts: impl Iterator<Item = MountInfo>,
         timeout: Duration,
-    ) -> Vec<(Mount, Size)> {
+    ) -> Vec<(MountInfo, Size)> {
         let (stuck, free): (Vec<_>, Vec<_>) =
             mounts.partition(|mount| self.is_stuck(&mount.point, timeout));
         let mut found: Vec<_> = stuck
@@ -72,7 +72,7 @@ impl Mounts {
     }
 
     /// Queries the mounts in order on a new thread.
-    fn spawn_statvfs(&self, mounts: &[Mount]) -> mpsc::Receiver<Size> {
+    fn spawn_statvfs(&self, mounts: &[MountInfo]) -> mpsc::Receiver<Size> {
         let (sender, receiver) = mpsc::channel();
         let calls = self.clone();
         let places = mounts.iter();
@@ -115,7 +115,7 @@ fn go_error_text(errno: Errno) -> String {
 
 /// A line of `/proc/1/mountinfo`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Mount {
+pub(crate) struct MountInfo {
     pub(crate) device: String,
     /// The mount point as the host sees it.
     pub(crate) point: String,
@@ -128,7 +128,7 @@ pub(crate) struct Mount {
 }
 
 /// Lists the host's mounts.
-pub(crate) fn mounts(paths: &Paths) -> io::Result<Vec<Mount>> {
+pub(crate) fn mounts(paths: &HostPaths) -> io::Result<Vec<MountInfo>> {
     // Prefer PID 1, because this process may have its own mount namespace.
     let read = |process: &str| fs::read(paths.proc.join(process).join("mountinfo"));
     let text = read("1").or_else(|_| read("self"))?;
@@ -137,7 +137,7 @@ pub(crate) fn mounts(paths: &Paths) -> io::Result<Vec<Mount>> {
 }
 
 /// Parses a line such as `36 35 98:0 /root /mount ro,noatime master:1 - ext3 /dev/root rw`.
-fn mount(line: &[u8], paths: &Paths) -> Option<Mount> {
+fn mount(line: &[u8], paths: &HostPaths) -> Option<MountInfo> {
     let text = String::from_utf8_lossy(line);
     let (place, source) = text.split_once(" - ")?;
     let mut place = place.split(' ').skip(2);
@@ -162,7 +162,7 @@ fn mount(line: &[u8], paths: &Paths) -> Option<Mount> {
     };
     let below = point.strip_prefix(b"/").unwrap_or(point);
     let plain = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    Some(Mount {
+    Some(MountInfo {
         device: plain(&unescape(device.as_bytes())),
         point: plain(point),
         folder: paths.root.join(OsStr::from_bytes(below)),
@@ -201,9 +201,9 @@ mod tests {
     fn mount_point_is_relative_to_rootfs() {
         let line =
             r"36 35 98:1 / /host/root/my\040disk rw,noatime shared:1 - ext4 /dev/sdb1 ro,errors=x";
-        let paths = Paths {
+        let paths = HostPaths {
             root: "/host/root".into(),
-            ..Paths::default()
+            ..HostPaths::default()
         };
         let mount = super::mount(line.as_bytes(), &paths).unwrap();
         assert_eq!(mount.point, "/my disk");
@@ -213,7 +213,7 @@ mod tests {
         assert!(mount.is_read_only);
         // A path need not be valid UTF-8.
         let line = b"36 35 98:1 / /a\xff\\134b rw - ext4 /dev/sdb1 rw";
-        let mount = super::mount(line, &Paths::default()).unwrap();
+        let mount = super::mount(line, &HostPaths::default()).unwrap();
         assert_eq!(mount.folder.as_os_str().as_bytes(), b"/a\xff\\b");
         assert_eq!(mount.point, "/a\u{fffd}\\b");
     }

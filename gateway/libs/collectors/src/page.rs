@@ -6,11 +6,11 @@ use protos::prometheus::{MetricKind, exposition::Exposition, format_float};
 pub(crate) type Labels<'a> = &'a [(&'a str, &'a str)];
 
 /// Writes samples to an exposition.
-pub(crate) struct Page<'a> {
+pub(crate) struct ExpositionWriter<'a> {
     exposition: &'a mut Exposition,
 }
 
-impl<'a> Page<'a> {
+impl<'a> ExpositionWriter<'a> {
     pub(crate) fn new(exposition: &'a mut Exposition) -> Self {
         Self { exposition }
     }

@@ -7,7 +7,7 @@ use protos::prometheus::{MetricKind, exposition::Exposition};
 
 use crate::{
     log_once::LogOnce,
-    page::Page,
+    page::ExpositionWriter,
     web::{HttpTransport, RequestError},
 };
 
@@ -101,13 +101,13 @@ const TIMES: [&str; 5] = [
 
 /// Collects metrics from one Squid proxy.
 #[derive(Debug)]
-pub struct Squid {
+pub struct SquidCollector {
     web: HttpTransport,
     host: String,
     said: LogOnce,
 }
 
-impl Squid {
+impl SquidCollector {
     /// Creates the collector. `host` is the `host` label of `squid_up`.
     pub fn new(web: HttpTransport, host: String) -> Self {
         Self {
@@ -124,7 +124,7 @@ impl Squid {
             self.report("service_times"),
             self.report("info")
         );
-        let page = &mut Page::new(exposition);
+        let page = &mut ExpositionWriter::new(exposition);
         let is_up = f64::from(u8::from(counters.is_some()));
         let help = "Whether the counters report could be fetched from Squid.";
         page.gauge("squid_up", help, &[("host", &self.host)], is_up);
@@ -151,7 +151,7 @@ impl Squid {
 }
 
 /// Exposes lines such as `client_http.requests = 12`.
-fn write_counters(report: &str, page: &mut Page) {
+fn write_counters(report: &str, page: &mut ExpositionWriter) {
     let lines = report.lines().filter_map(|line| line.split_once('='));
     let found: BTreeMap<&str, f64> = lines
         .filter_map(|(name, value)| Some((name.trim(), first_number(value)?)))
@@ -169,7 +169,7 @@ fn write_counters(report: &str, page: &mut Page) {
 }
 
 /// Exposes the first value of lines such as `Cache Hits:  50%  0.00179  0.00286`.
-fn write_times(report: &str, page: &mut Page) {
+fn write_times(report: &str, page: &mut ExpositionWriter) {
     for line in report.lines() {
         let Some((name, values)) = line.split_once(':') else {
             continue;
@@ -186,7 +186,7 @@ fn write_times(report: &str, page: &mut Page) {
     }
 }
 
-fn write_info(report: &str, page: &mut Page) {
+fn write_info(report: &str, page: &mut ExpositionWriter) {
     let mut found: BTreeMap<String, f64> = BTreeMap::new();
     let mut about = Vec::new();
     for line in report.lines().map(str::trim) {
@@ -298,7 +298,9 @@ Internal Data Structures:
             ("/squid-internal-mgr/info", 200, INFO_REPORT),
         ]);
         let mut page = Exposition::new();
-        Squid::new(web, "proxy".to_owned()).collect(&mut page).await;
+        SquidCollector::new(web, "proxy".to_owned())
+            .collect(&mut page)
+            .await;
         let text = page.finish();
         for line in [
             "up{host=\"proxy\"} 1",
@@ -329,7 +331,9 @@ Internal Data Structures:
     async fn forbidden_proxy_is_down() {
         let web = serving(&[("/squid-internal-mgr/counters", 403, "")]);
         let mut page = Exposition::new();
-        Squid::new(web, "proxy".to_owned()).collect(&mut page).await;
+        SquidCollector::new(web, "proxy".to_owned())
+            .collect(&mut page)
+            .await;
         assert!(page.finish().ends_with("\nsquid_up{host=\"proxy\"} 0\n"));
     }
 }

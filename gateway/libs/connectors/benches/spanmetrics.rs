@@ -4,8 +4,8 @@
 use std::{hint::black_box, io::Write, sync::Arc, time::Duration};
 
 use connectors::{
-    Aggregate, Buckets, Dimension,
-    spanmetrics::{Settings, SpanMetrics, Unit},
+    BucketLayout, Dimension, SpanAggregator,
+    spanmetrics::{SpanMetrics, SpanMetricsSettings, TimeUnit},
 };
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use protos::otlp::{
@@ -26,12 +26,12 @@ const ROUTES: u64 = 10;
 /// Spans per request.
 const SPANS: u64 = 500;
 
-fn settings() -> Arc<Settings> {
+fn settings() -> Arc<SpanMetricsSettings> {
     let bounds = [
         2.0, 4.0, 6.0, 8.0, 10.0, 50.0, 100.0, 200.0, 400.0, 800.0, 1000.0, 1400.0, 2000.0, 5000.0,
         10_000.0, 15_000.0,
     ];
-    Arc::new(Settings {
+    Arc::new(SpanMetricsSettings {
         namespace: "traces.span.metrics".to_owned(),
         temporality: AggregationTemporality::Cumulative,
         dimensions: vec![Dimension::Named {
@@ -49,8 +49,8 @@ fn settings() -> Arc<Settings> {
         series_max: 0,
         resource_expiration: Duration::ZERO,
         series_expiration: Duration::ZERO,
-        unit: Unit::Milliseconds,
-        buckets: Some(Buckets::Explicit(bounds.to_vec())),
+        unit: TimeUnit::Milliseconds,
+        buckets: Some(BucketLayout::Explicit(bounds.to_vec())),
         exemplars_max: 0,
     })
 }

@@ -12,7 +12,7 @@ use crate::series::{FlushInterval, SeriesState};
 
 /// The bucket layout of a histogram.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Buckets {
+pub enum BucketLayout {
     /// Explicit upper bounds, in ascending order.
     Explicit(Vec<f64>),
     /// Exponential buckets, at the highest resolution that fits this many buckets.
@@ -33,10 +33,12 @@ enum BucketCounts {
 }
 
 impl Histogram {
-    pub(crate) fn new(buckets: &Buckets) -> Self {
+    pub(crate) fn new(buckets: &BucketLayout) -> Self {
         let counts = match buckets {
-            Buckets::Explicit(bounds) => BucketCounts::Explicit(vec![0; bounds.len() + 1]),
-            Buckets::Exponential(max) => BucketCounts::Exponential(ExponentialBuckets::new(*max)),
+            BucketLayout::Explicit(bounds) => BucketCounts::Explicit(vec![0; bounds.len() + 1]),
+            BucketLayout::Exponential(max) => {
+                BucketCounts::Exponential(ExponentialBuckets::new(*max))
+            }
         };
         Self {
             count: 0,
@@ -51,37 +53,37 @@ impl Histogram {
     }
 
     /// Records `times` observations of a non-negative value.
-    pub(crate) fn observe(&mut self, buckets: &Buckets, value: f64, times: u64) {
+    pub(crate) fn observe(&mut self, buckets: &BucketLayout, value: f64, times: u64) {
         self.count += times;
         self.sum += value * times as f64;
         match (&mut self.counts, buckets) {
-            (BucketCounts::Explicit(counts), Buckets::Explicit(bounds)) => {
+            (BucketCounts::Explicit(counts), BucketLayout::Explicit(bounds)) => {
                 counts[bounds.partition_point(|bound| *bound < value)] += times;
             }
             (BucketCounts::Exponential(counts), _) => counts.observe(value, times),
             // Unreachable: the histogram was created with the same buckets.
-            (BucketCounts::Explicit(_), Buckets::Exponential(_)) => {}
+            (BucketCounts::Explicit(_), BucketLayout::Exponential(_)) => {}
         }
     }
 }
 
 /// Builds the OTLP data of a histogram metric.
 pub(crate) fn data<'a>(
-    buckets: &Buckets,
+    buckets: &BucketLayout,
     temporality: AggregationTemporality,
     series: impl Iterator<Item = &'a mut SeriesState<Histogram>>,
     interval: FlushInterval,
 ) -> Data {
     let aggregation_temporality = temporality.into();
     match buckets {
-        Buckets::Explicit(bounds) => {
+        BucketLayout::Explicit(bounds) => {
             let data_points = series.map(|series| explicit(series, bounds, interval));
             Data::Histogram(protos::otlp::metrics::v1::Histogram {
                 data_points: data_points.collect(),
                 aggregation_temporality,
             })
         }
-        Buckets::Exponential(_) => {
+        BucketLayout::Exponential(_) => {
             let data_points = series.map(|series| exponential(series, interval));
             Data::ExponentialHistogram(ExponentialHistogram {
                 data_points: data_points.collect(),

@@ -9,7 +9,7 @@ use protos::{
 };
 
 use crate::{
-    Aggregate,
+    SpanAggregator,
     labels::attribute,
     series::{SERIES_MAX, request},
 };
@@ -28,7 +28,7 @@ pub struct HostInfo {
     hosts: BTreeSet<String>,
 }
 
-impl Aggregate for HostInfo {
+impl SpanAggregator for HostInfo {
     type Settings = Vec<String>;
 
     fn new(identifiers: Arc<Vec<String>>, _now: u64) -> Self {

@@ -18,12 +18,12 @@ pub mod spanmetrics;
 mod testing;
 
 pub use dimension::Dimension;
-pub use histogram::Buckets;
+pub use histogram::BucketLayout;
 
 use std::sync::Arc;
 
 /// Aggregates spans into metrics over time.
-pub trait Aggregate: Send + 'static {
+pub trait SpanAggregator: Send + 'static {
     /// The configuration. State can be kept across a reload if the settings are equal.
     type Settings: PartialEq + Send + Sync + 'static;
 

@@ -3,7 +3,10 @@
 //! No state is kept between requests, so sums have delta temporality.
 
 use hashbrown::HashMap;
-use ottl::{AttributeLevel, Client, ErrorMode, EvalError, Item, Measure, Number, Report};
+use ottl::{
+    AttributeLevel, ClientInfo, ErrorMode, EvalError, MeasuredItem, MeasuredNumber,
+    NumericExpressions, Report,
+};
 use protos::{
     Attribute, AttributeValue, Signal,
     otlp::{
@@ -18,7 +21,7 @@ use protos::{
 };
 
 use crate::{
-    Buckets,
+    BucketLayout,
     histogram::{self, Histogram},
     labels::UniqueLabels,
     series::{FlushInterval, SeriesState},
@@ -26,7 +29,7 @@ use crate::{
 
 /// The definition of a derived metric.
 #[derive(Clone, Debug)]
-pub struct Definition {
+pub struct MetricDefinition {
     /// The metric name.
     pub name: String,
     /// The metric description.
@@ -34,9 +37,9 @@ pub struct Definition {
     /// The metric unit.
     pub unit: String,
     /// Selects the items, and computes the numbers that `kind` needs.
-    pub measure: Measure,
+    pub measure: NumericExpressions,
     /// How the numbers are aggregated.
-    pub kind: Kind,
+    pub kind: MetricKind,
     /// Attributes of the data points.
     pub attributes: Vec<AttributeSelector>,
     /// Resource attributes to keep. If empty, all are kept.
@@ -45,7 +48,7 @@ pub struct Definition {
 
 /// The aggregation of a derived metric.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Kind {
+pub enum MetricKind {
     /// Counts the items.
     Count,
     /// Sums the first number.
@@ -53,7 +56,7 @@ pub enum Kind {
     /// Keeps the last value of the first number.
     Gauge,
     /// Observes the first number. The second, which defaults to 1, is the number of observations.
-    Histogram(Buckets),
+    Histogram(BucketLayout),
 }
 
 /// An attribute to copy to the derived metric.
@@ -62,14 +65,14 @@ pub struct AttributeSelector {
     /// The attribute key.
     pub key: String,
     /// The value to use if the attribute is missing.
-    pub default: Option<Value>,
+    pub default: Option<DefaultValue>,
     /// Whether items without the attribute are still counted.
     pub is_optional: bool,
 }
 
 /// The default value of an attribute.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Value {
+pub enum DefaultValue {
     /// A string.
     Text(String),
     /// An integer.
@@ -80,7 +83,7 @@ pub enum Value {
     Bool(bool),
 }
 
-impl Value {
+impl DefaultValue {
     fn lend(&self) -> AttributeValue<'_> {
         match self {
             Self::Text(text) => AttributeValue::Text(text),
@@ -93,9 +96,9 @@ impl Value {
 
 /// Settings for [`derive()`].
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct MeasureSettings {
     /// The metrics to derive.
-    pub definitions: Vec<Definition>,
+    pub definitions: Vec<MetricDefinition>,
     /// The instrumentation scope of the metrics.
     pub scope: &'static str,
     /// Whether attribute lookups fall back to the item's scope and resource.
@@ -111,7 +114,7 @@ pub struct Settings {
 /// The accumulated state of one series.
 struct PointState {
     series: SeriesState<Histogram>,
-    number: Option<Number>,
+    number: Option<MeasuredNumber>,
     times: Option<[u64; 2]>,
 }
 
@@ -134,15 +137,15 @@ struct ResourceGroup {
 /// # Errors
 /// With [`ErrorMode::Propagate`], returns the first expression error.
 pub fn derive(
-    settings: &Settings,
+    settings: &MeasureSettings,
     signal: Signal,
     body: &[u8],
-    client: &Client,
+    client: &ClientInfo,
     now: u64,
     report: Report<'_>,
 ) -> Result<(Vec<u8>, u64), EvalError> {
     let measures = settings.definitions.iter().map(|one| one.measure.clone());
-    let measures: Vec<Measure> = measures.collect();
+    let measures: Vec<NumericExpressions> = measures.collect();
     // Definitions of the same metric share their data points.
     let places = settings.definitions.iter().map(|one| {
         let mut all = settings.definitions.iter();
@@ -153,7 +156,7 @@ pub fn derive(
     let mut groups: HashMap<Vec<u8>, usize> = HashMap::new();
     let mut made: Vec<ResourceGroup> = Vec::new();
     let mut key = Vec::new();
-    let mut take = |place: usize, item: Item<'_>, numbers: &[Number]| {
+    let mut take = |place: usize, item: MeasuredItem<'_>, numbers: &[MeasuredNumber]| {
         let definition = &settings.definitions[place];
         let Some(labels) = labels(&definition.attributes, item, settings.looks_around) else {
             return;
@@ -229,7 +232,7 @@ pub fn derive(
 /// Returns the attributes of a data point, or `None` if a required one is missing.
 fn labels<'a>(
     wanted: &'a [AttributeSelector],
-    item: Item<'a>,
+    item: MeasuredItem<'a>,
     looks_around: bool,
 ) -> Option<UniqueLabels<'a>> {
     let mut labels = UniqueLabels::default();
@@ -248,7 +251,7 @@ fn labels<'a>(
             .filter_map(|around| item.attribute(*around, &wanted.key));
         match found
             .next()
-            .or_else(|| wanted.default.as_ref().map(Value::lend))
+            .or_else(|| wanted.default.as_ref().map(DefaultValue::lend))
         {
             Some(value) => labels.add(&wanted.key, value),
             None if wanted.is_optional => {}
@@ -259,9 +262,9 @@ fn labels<'a>(
 }
 
 fn resource<'a>(
-    settings: &'a Settings,
-    definition: &'a Definition,
-    item: Item<'a>,
+    settings: &'a MeasureSettings,
+    definition: &'a MetricDefinition,
+    item: MeasuredItem<'a>,
 ) -> UniqueLabels<'a> {
     let mut labels = UniqueLabels::default();
     if definition.resource.is_empty() {
@@ -271,7 +274,7 @@ fn resource<'a>(
     }
     for wanted in &definition.resource {
         let found = item.attribute(AttributeLevel::Resource, &wanted.key);
-        if let Some(value) = found.or_else(|| wanted.default.as_ref().map(Value::lend)) {
+        if let Some(value) = found.or_else(|| wanted.default.as_ref().map(DefaultValue::lend)) {
             labels.add(&wanted.key, value);
         }
     }
@@ -282,7 +285,12 @@ fn resource<'a>(
 }
 
 impl PointState {
-    fn observe(&mut self, definition: &Definition, item: Item<'_>, numbers: &[Number]) {
+    fn observe(
+        &mut self,
+        definition: &MetricDefinition,
+        item: MeasuredItem<'_>,
+        numbers: &[MeasuredNumber],
+    ) {
         let times = item.times();
         if times[1] > 0 {
             let [start, end] = self.times.unwrap_or(times);
@@ -290,12 +298,12 @@ impl PointState {
         }
         let first = numbers.first().copied();
         match &definition.kind {
-            Kind::Count => self.add(Number::Int(1)),
-            Kind::Sum => first.into_iter().for_each(|number| self.add(number)),
-            Kind::Gauge => self.number = first,
-            Kind::Histogram(buckets) => {
+            MetricKind::Count => self.add(MeasuredNumber::Int(1)),
+            MetricKind::Sum => first.into_iter().for_each(|number| self.add(number)),
+            MetricKind::Gauge => self.number = first,
+            MetricKind::Histogram(buckets) => {
                 let times = numbers.get(1).map_or(1.0, |number| number.to_f64());
-                let value = first.map_or(0.0, Number::to_f64);
+                let value = first.map_or(0.0, MeasuredNumber::to_f64);
                 if times >= 1.0 {
                     self.series.value.observe(buckets, value, times as u64);
                 }
@@ -303,25 +311,27 @@ impl PointState {
         }
     }
 
-    fn add(&mut self, number: Number) {
+    fn add(&mut self, number: MeasuredNumber) {
         self.number = Some(match (self.number, number) {
             (None, number) => number,
-            (Some(Number::Int(sum)), Number::Int(number)) => Number::Int(sum.wrapping_add(number)),
-            (Some(sum), number) => Number::Double(sum.to_f64() + number.to_f64()),
+            (Some(MeasuredNumber::Int(sum)), MeasuredNumber::Int(number)) => {
+                MeasuredNumber::Int(sum.wrapping_add(number))
+            }
+            (Some(sum), number) => MeasuredNumber::Double(sum.to_f64() + number.to_f64()),
         });
     }
 }
 
-impl Definition {
+impl MetricDefinition {
     fn is_metric_of(&self, other: &Self) -> bool {
         let names = |one: &Self| [&one.name, &one.unit, &one.description].map(String::clone);
         names(self) == names(other) && self.kind == other.kind
     }
 
-    fn buckets(&self) -> &Buckets {
-        const NONE: &Buckets = &Buckets::Explicit(Vec::new());
+    fn buckets(&self) -> &BucketLayout {
+        const NONE: &BucketLayout = &BucketLayout::Explicit(Vec::new());
         match &self.kind {
-            Kind::Histogram(buckets) => buckets,
+            MetricKind::Histogram(buckets) => buckets,
             _ => NONE,
         }
     }
@@ -329,7 +339,7 @@ impl Definition {
     fn metric(&self, mut points: Vec<PointState>, keeps_times: bool, now: u64) -> Metric {
         let temporality = AggregationTemporality::Delta;
         let data = match &self.kind {
-            Kind::Histogram(buckets) => {
+            MetricKind::Histogram(buckets) => {
                 let series = points.iter_mut().map(|point| &mut point.series);
                 let series = series.filter(|series| series.value.count() > 0);
                 let interval = FlushInterval {
@@ -350,19 +360,21 @@ impl Definition {
                         start_time_unix_nano: start,
                         time_unix_nano: end,
                         value: Some(match point.number? {
-                            Number::Int(number) => number_data_point::Value::AsInt(number),
-                            Number::Double(number) => number_data_point::Value::AsDouble(number),
+                            MeasuredNumber::Int(number) => number_data_point::Value::AsInt(number),
+                            MeasuredNumber::Double(number) => {
+                                number_data_point::Value::AsDouble(number)
+                            }
                         }),
                         ..NumberDataPoint::default()
                     })
                 });
                 let data_points = points.collect();
                 match kind {
-                    Kind::Gauge => Data::Gauge(Gauge { data_points }),
+                    MetricKind::Gauge => Data::Gauge(Gauge { data_points }),
                     _ => Data::Sum(Sum {
                         data_points,
                         aggregation_temporality: temporality.into(),
-                        is_monotonic: *kind == Kind::Count,
+                        is_monotonic: *kind == MetricKind::Count,
                     }),
                 }
             }

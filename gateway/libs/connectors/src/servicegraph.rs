@@ -17,7 +17,7 @@ use protos::{
 };
 
 use crate::{
-    Aggregate, Buckets,
+    BucketLayout, SpanAggregator,
     histogram::{self, Histogram},
     labels::UniqueLabels,
     series::{FlushInterval, SERIES_MAX, SeriesBudget, SeriesTable, request},
@@ -41,7 +41,7 @@ const UNKNOWN: &str = "unknown";
 
 /// Settings of a [`ServiceGraph`].
 #[derive(Clone, Debug, PartialEq)]
-pub struct Settings {
+pub struct ServiceGraphSettings {
     /// Attributes of either span that become labels.
     pub dimensions: Vec<String>,
     /// Attributes that name a database, in order of preference. A database emits no span.
@@ -52,7 +52,7 @@ pub struct Settings {
     /// Whether to add a label that identifies the side without a span.
     pub has_virtual_label: bool,
     /// Latency buckets, in seconds.
-    pub buckets: Buckets,
+    pub buckets: BucketLayout,
     /// Maximum number of spans waiting to be paired.
     pub waiting_max: usize,
     /// How long a span waits to be paired.
@@ -64,7 +64,7 @@ pub struct Settings {
 /// Counts requests between services.
 #[derive(Debug)]
 pub struct ServiceGraph {
-    settings: Arc<Settings>,
+    settings: Arc<ServiceGraphSettings>,
     edges: HashMap<Key, ServiceEdge>,
     /// Pending edges in arrival order.
     order: BTreeMap<u64, Key>,
@@ -79,10 +79,10 @@ pub struct ServiceGraph {
     room: SeriesBudget,
 }
 
-impl Aggregate for ServiceGraph {
-    type Settings = Settings;
+impl SpanAggregator for ServiceGraph {
+    type Settings = ServiceGraphSettings;
 
-    fn new(settings: Arc<Settings>, _now: u64) -> Self {
+    fn new(settings: Arc<ServiceGraphSettings>, _now: u64) -> Self {
         let room = SeriesBudget {
             table: 0,
             left: SERIES_MAX,

@@ -16,13 +16,13 @@ use protos::{
 };
 
 use crate::{
-    Aggregate,
+    SpanAggregator,
     labels::UniqueLabels,
     series::{FlushInterval, SERIES_MAX, SeriesBudget},
 };
 use resource::{ResourceState, SpanObservation};
 use settings::SERVICE_NAME;
-pub use settings::{DEFAULT_DIMENSIONS, Settings, Unit};
+pub use settings::{DEFAULT_DIMENSIONS, SpanMetricsSettings, TimeUnit};
 
 /// The key of the overflow resource. No attribute set encodes to it.
 const OTHERS: &[u8] = &[0];
@@ -30,17 +30,17 @@ const OTHERS: &[u8] = &[0];
 /// Aggregates spans into metrics.
 #[derive(Debug)]
 pub struct SpanMetrics {
-    settings: Arc<Settings>,
+    settings: Arc<SpanMetricsSettings>,
     resources: HashMap<Vec<u8>, ResourceState>,
     room: SeriesBudget,
     /// Time of the last flush.
     flushed: u64,
 }
 
-impl Aggregate for SpanMetrics {
-    type Settings = Settings;
+impl SpanAggregator for SpanMetrics {
+    type Settings = SpanMetricsSettings;
 
-    fn new(settings: Arc<Settings>, now: u64) -> Self {
+    fn new(settings: Arc<SpanMetricsSettings>, now: u64) -> Self {
         let room = SeriesBudget {
             table: settings.series_max,
             left: SERIES_MAX,

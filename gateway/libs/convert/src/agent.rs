@@ -7,15 +7,17 @@ mod traces;
 
 use crate::{
     Exists,
-    body::Body,
+    body::BlockBody,
     otelcol, prometheus, promtail,
-    report::Level,
+    report::DiagnosticLevel,
     scalar::VariableSyntax,
-    table::{Converter, Field, also, block, elsewhere, group, ignored, moved, text, unsupported},
-    yaml::{Content, Node},
+    table::{
+        Converter, FieldMapping, also, block, elsewhere, group, ignored, moved, text, unsupported,
+    },
+    yaml::{NodeContent, YamlNode},
 };
 
-const FILE: &[Field] = &[
+const FILE: &[FieldMapping] = &[
     elsewhere("server"),
     elsewhere("integrations"),
     group(
@@ -53,14 +55,14 @@ const FILE: &[Field] = &[
 
 const SINGLE_WAL: &str = "Corten has a single WAL, which is truncated automatically";
 
-const SERVER: &[Field] = &[
+const SERVER: &[FieldMapping] = &[
     elsewhere("log_level"),
     elsewhere("log_format"),
     elsewhere("http_tls_config"),
     unsupported("grpc_tls_config", "the admin server has no gRPC listener"),
 ];
 
-const METRICS: &[Field] = &[
+const METRICS: &[FieldMapping] = &[
     elsewhere("name"),
     elsewhere("scrape_configs"),
     elsewhere("remote_write"),
@@ -85,7 +87,7 @@ const METRICS: &[Field] = &[
     ),
 ];
 
-const LOGS: &[Field] = &[
+const LOGS: &[FieldMapping] = &[
     elsewhere("name"),
     elsewhere("clients"),
     elsewhere("positions"),
@@ -95,10 +97,10 @@ const LOGS: &[Field] = &[
 ];
 
 /// Converts a configuration.
-pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
+pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::Braces, exists);
     converter.convert(FILE, root);
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     for instance in instances(root, "metrics") {
         converter.convert(METRICS, instance);
         let prefix = format!("metrics_{}", name(&mut converter, instance));
@@ -125,39 +127,44 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
 }
 
 /// Returns the instances in the `metrics`, `logs` or `traces` section.
-fn instances<'a>(root: &'a Node, section: &str) -> &'a [Node] {
+fn instances<'a>(root: &'a YamlNode, section: &str) -> &'a [YamlNode] {
     let configs = root.get(section).and_then(|section| section.get("configs"));
-    configs.map(Node::elements).unwrap_or_default()
+    configs.map(YamlNode::elements).unwrap_or_default()
 }
 
-fn name<'a>(converter: &mut Converter, instance: &'a Node) -> &'a str {
+fn name<'a>(converter: &mut Converter, instance: &'a YamlNode) -> &'a str {
     let name = instance.text_of("name");
     if name.is_empty() {
         let message = "this instance requires a `name`";
         converter
             .report
-            .add(Level::Critical, instance.line, message);
+            .add(DiagnosticLevel::Critical, instance.line, message);
     }
     name
 }
 
 /// Returns an instance's setting, falling back to `global`.
-fn own_or_global(root: &Node, section: &str, instance: &Node, key: &str) -> Option<Node> {
+fn own_or_global(
+    root: &YamlNode,
+    section: &str,
+    instance: &YamlNode,
+    key: &str,
+) -> Option<YamlNode> {
     let global = root.get(section).and_then(|section| section.get("global"));
     let global = global.and_then(|global| global.get(key));
     instance.get(key).or(global).cloned()
 }
 
 /// Returns the scrape job defaults in `metrics.global`.
-fn defaults(root: &Node) -> Option<Node> {
+fn defaults(root: &YamlNode) -> Option<YamlNode> {
     let mut global = root.get("metrics")?.get("global")?.clone();
     global.remove("remote_write");
     Some(global)
 }
 
-fn metrics(root: &Node, instance: &Node) -> Node {
+fn metrics(root: &YamlNode, instance: &YamlNode) -> YamlNode {
     let write = own_or_global(root, "metrics", instance, "remote_write");
-    Node::map(
+    YamlNode::map(
         instance.line,
         [
             ("global".to_owned(), defaults(root)),
@@ -170,22 +177,22 @@ fn metrics(root: &Node, instance: &Node) -> Node {
     )
 }
 
-fn logs(root: &Node, instance: &Node) -> Node {
+fn logs(root: &YamlNode, instance: &YamlNode) -> YamlNode {
     let logs = root.get("logs");
     let folder = logs
         .and_then(|logs| logs.get("positions_directory"))
-        .and_then(Node::text);
+        .and_then(YamlNode::text);
     let positions = folder.map(|folder| {
         let file = format!(
             "{}/{}.yml",
             folder.trim_end_matches('/'),
             instance.text_of("name")
         );
-        let file = Node::of(instance.line, &file);
-        Node::map(instance.line, [("filename".to_owned(), Some(file))])
+        let file = YamlNode::of(instance.line, &file);
+        YamlNode::map(instance.line, [("filename".to_owned(), Some(file))])
     });
     let own = |key: &str| (key.to_owned(), instance.get(key).cloned());
-    Node::map(
+    YamlNode::map(
         instance.line,
         [
             (
@@ -208,12 +215,12 @@ fn logs(root: &Node, instance: &Node) -> Node {
 }
 
 /// Converts the `server` section.
-fn server(converter: &mut Converter, root: &Node, body: &mut Body) {
-    const LOGGING: &[Field] = &[
+fn server(converter: &mut Converter, root: &YamlNode, body: &mut BlockBody) {
+    const LOGGING: &[FieldMapping] = &[
         text("log_level").named("level").default("info"),
         text("log_format").named("format").default("logfmt"),
     ];
-    const HTTP: &[Field] = &[block(
+    const HTTP: &[FieldMapping] = &[block(
         "http_tls_config",
         &[
             text("cert_file"),
@@ -231,7 +238,7 @@ fn server(converter: &mut Converter, root: &Node, body: &mut Body) {
     let Some(server) = root.get("server") else {
         return;
     };
-    if !matches!(server.content, Content::Map(_)) {
+    if !matches!(server.content, NodeContent::Map(_)) {
         return;
     }
     converter.convert(SERVER, server);

@@ -9,30 +9,30 @@ pub(crate) struct PrintError;
 
 /// The statements of a block or file, in order.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Body {
-    statements: Vec<Statement>,
+pub(crate) struct BlockBody {
+    statements: Vec<GeneratedStatement>,
 }
 
 #[derive(Clone, Debug)]
-enum Statement {
+enum GeneratedStatement {
     Attribute { name: String, value: String },
-    Block(Block),
+    Block(GeneratedBlock),
 }
 
 /// A block or a component.
 #[derive(Clone, Debug)]
-pub(crate) struct Block {
+pub(crate) struct GeneratedBlock {
     name: String,
     label: String,
-    pub(crate) body: Body,
+    pub(crate) body: BlockBody,
 }
 
 // === impl Body ===
 
-impl Body {
+impl BlockBody {
     /// Adds an argument whose value is an expression.
     pub(crate) fn set(&mut self, name: &str, value: impl Into<String>) {
-        self.statements.push(Statement::Attribute {
+        self.statements.push(GeneratedStatement::Attribute {
             name: name.to_owned(),
             value: value.into(),
         });
@@ -40,11 +40,11 @@ impl Body {
 
     /// Adds a block without a label.
     pub(crate) fn block(&mut self, name: &str, body: Self) {
-        self.push(Block::new(name, "", body));
+        self.push(GeneratedBlock::new(name, "", body));
     }
 
-    pub(crate) fn push(&mut self, block: Block) {
-        self.statements.push(Statement::Block(block));
+    pub(crate) fn push(&mut self, block: GeneratedBlock) {
+        self.statements.push(GeneratedStatement::Block(block));
     }
 
     pub(crate) fn append(&mut self, mut other: Self) {
@@ -54,7 +54,7 @@ impl Body {
     /// Appends to the first block with this name.
     pub(crate) fn in_block(&mut self, name: &str, more: Self) {
         for statement in &mut self.statements {
-            if let Statement::Block(block) = statement
+            if let GeneratedStatement::Block(block) = statement
                 && block.name == name
             {
                 block.body.append(more);
@@ -66,8 +66,8 @@ impl Body {
     /// Removes empty blocks at any depth.
     pub(crate) fn without_empty_blocks(mut self) -> Self {
         self.statements.retain_mut(|statement| match statement {
-            Statement::Attribute { .. } => true,
-            Statement::Block(block) => {
+            GeneratedStatement::Attribute { .. } => true,
+            GeneratedStatement::Block(block) => {
                 block.body = std::mem::take(&mut block.body).without_empty_blocks();
                 !block.body.is_empty()
             }
@@ -84,9 +84,11 @@ impl Body {
         self.statements
             .iter()
             .filter_map(|statement| match statement {
-                Statement::Block(block) if block.label.is_empty() => Some(block.name.clone()),
-                Statement::Block(block) => Some(format!("{}.{}", block.name, block.label)),
-                Statement::Attribute { .. } => None,
+                GeneratedStatement::Block(block) if block.label.is_empty() => {
+                    Some(block.name.clone())
+                }
+                GeneratedStatement::Block(block) => Some(format!("{}.{}", block.name, block.label)),
+                GeneratedStatement::Attribute { .. } => None,
             })
     }
 
@@ -105,10 +107,10 @@ impl Body {
     fn write(&self, out: &mut String) {
         for statement in &self.statements {
             match statement {
-                Statement::Attribute { name, value } => {
+                GeneratedStatement::Attribute { name, value } => {
                     out.extend([name, " = ", value, "\n"]);
                 }
-                Statement::Block(block) => {
+                GeneratedStatement::Block(block) => {
                     if !out.is_empty() {
                         out.push('\n');
                     }
@@ -131,13 +133,13 @@ impl Body {
 
 // === impl Block ===
 
-impl Block {
+impl GeneratedBlock {
     /// Whether another block has the same name and label.
     pub(crate) fn is(&self, other: &Self) -> bool {
         (&self.name, &self.label) == (&other.name, &other.label)
     }
 
-    pub(crate) fn new(name: &str, label: &str, body: Body) -> Self {
+    pub(crate) fn new(name: &str, label: &str, body: BlockBody) -> Self {
         Self {
             name: name.to_owned(),
             label: label.to_owned(),
@@ -232,7 +234,7 @@ mod tests {
         ] {
             assert_eq!(label(name), expected);
         }
-        let mut body = Body::default();
+        let mut body = BlockBody::default();
         body.set("a", quote("tab\t \"quoted\" \\ \u{1}\r\n${x}"));
         body.set("b", object(&[("with-dash".to_owned(), quote("é"))]));
         let printed = body.print().unwrap();

@@ -1,20 +1,20 @@
 //! Converts the service discovery sections of Prometheus and Promtail.
 
 use crate::{
-    body::{Block, Body, quote},
+    body::{BlockBody, GeneratedBlock, quote},
     http_client::CLIENT,
     table::{
-        Converter, Field, also, block, blocks, boolean, by_hand, duration, elsewhere, map, number,
-        sorted_object, text, texts, unsupported,
+        Converter, FieldMapping, also, block, blocks, boolean, by_hand, duration, elsewhere, map,
+        number, sorted_object, text, texts, unsupported,
     },
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 /// A kind of service discovery and its component.
 struct DiscoveryKind {
     key: &'static str,
     component: &'static str,
-    fields: &'static [Field],
+    fields: &'static [FieldMapping],
 }
 
 const KINDS: &[DiscoveryKind] = &[
@@ -40,7 +40,7 @@ const KINDS: &[DiscoveryKind] = &[
 const fn kind(
     key: &'static str,
     component: &'static str,
-    fields: &'static [Field],
+    fields: &'static [FieldMapping],
 ) -> DiscoveryKind {
     DiscoveryKind {
         key,
@@ -56,7 +56,7 @@ const MISSING: &str = "there is no equivalent component; provide these targets t
      `http_sd_configs` and convert again";
 
 /// The service discovery keys of a job.
-pub(crate) const KEYS: &[Field] = &[
+pub(crate) const KEYS: &[FieldMapping] = &[
     elsewhere("static_configs"),
     elsewhere("consul_sd_configs"),
     elsewhere("dns_sd_configs"),
@@ -105,7 +105,7 @@ pub(crate) const KEYS: &[Field] = &[
     unsupported("vultr_sd_configs", MISSING),
 ];
 
-const CONSUL: &[Field] = &[
+const CONSUL: &[FieldMapping] = &[
     text("server").default("localhost:8500"),
     text("token"),
     text("datacenter"),
@@ -135,17 +135,17 @@ const CONSUL: &[Field] = &[
     also(CLIENT),
 ];
 
-const DNS: &[Field] = &[
+const DNS: &[FieldMapping] = &[
     texts("names"),
     duration("refresh_interval").default("30s"),
     text("type").default("SRV"),
     number("port"),
 ];
 
-const FILTER: &[Field] = &[text("name"), texts("values")];
+const FILTER: &[FieldMapping] = &[text("name"), texts("values")];
 
 /// Docker discovery keys. `loki.source.docker` reuses some of them.
-pub(crate) const DOCKER: &[Field] = &[
+pub(crate) const DOCKER: &[FieldMapping] = &[
     text("host"),
     number("port").default("80"),
     text("host_networking_host").default("localhost"),
@@ -155,7 +155,7 @@ pub(crate) const DOCKER: &[Field] = &[
     boolean("match_first_network").default("true"),
 ];
 
-const DOCKERSWARM: &[Field] = &[
+const DOCKERSWARM: &[FieldMapping] = &[
     text("host"),
     text("role"),
     number("port").default("80"),
@@ -165,7 +165,7 @@ const DOCKERSWARM: &[Field] = &[
 ];
 
 /// Keys shared by the AWS discovery mechanisms.
-const AWS: &[Field] = &[
+const AWS: &[FieldMapping] = &[
     text("endpoint"),
     text("region"),
     text("access_key"),
@@ -182,23 +182,23 @@ const AWS: &[Field] = &[
     also(CLIENT),
 ];
 
-const EC2: &[Field] = &[also(AWS), blocks("filters", FILTER).named("filter")];
+const EC2: &[FieldMapping] = &[also(AWS), blocks("filters", FILTER).named("filter")];
 
-const EUREKA: &[Field] = &[
+const EUREKA: &[FieldMapping] = &[
     text("server"),
     duration("refresh_interval").default("30s"),
     also(CLIENT),
 ];
 
-const FILE: &[Field] = &[texts("files"), duration("refresh_interval").default("5m")];
+const FILE: &[FieldMapping] = &[texts("files"), duration("refresh_interval").default("5m")];
 
-const HTTP: &[Field] = &[
+const HTTP: &[FieldMapping] = &[
     also(CLIENT),
     duration("refresh_interval").default("60s"),
     text("url"),
 ];
 
-const KUBERNETES: &[Field] = &[
+const KUBERNETES: &[FieldMapping] = &[
     text("api_server"),
     text("role"),
     text("kubeconfig_file"),
@@ -208,7 +208,7 @@ const KUBERNETES: &[Field] = &[
     block("attach_metadata", &[boolean("node"), boolean("namespace")]),
 ];
 
-const MARATHON: &[Field] = &[
+const MARATHON: &[FieldMapping] = &[
     texts("servers"),
     duration("refresh_interval").default("30s"),
     text("auth_token"),
@@ -216,7 +216,7 @@ const MARATHON: &[Field] = &[
     also(CLIENT),
 ];
 
-const NOMAD: &[Field] = &[
+const NOMAD: &[FieldMapping] = &[
     text("server").default("http://localhost:4646"),
     boolean("allow_stale").default("true"),
     text("namespace").default("default"),
@@ -226,7 +226,7 @@ const NOMAD: &[Field] = &[
     also(CLIENT),
 ];
 
-const PUPPETDB: &[Field] = &[
+const PUPPETDB: &[FieldMapping] = &[
     text("url"),
     text("query"),
     boolean("include_parameters"),
@@ -239,11 +239,11 @@ const PUPPETDB: &[Field] = &[
 /// targets. `finish` receives each component's name and source.
 pub(crate) fn components(
     converter: &mut Converter,
-    job: &Node,
+    job: &YamlNode,
     label: &str,
     except: Option<&str>,
-    mut finish: impl FnMut(&str, &Node, &mut Body),
-) -> (Vec<Block>, Vec<String>) {
+    mut finish: impl FnMut(&str, &YamlNode, &mut BlockBody),
+) -> (Vec<GeneratedBlock>, Vec<String>) {
     let (mut blocks, mut targets) = (Vec::new(), Vec::new());
     for kind in KINDS.iter().filter(|kind| except != Some(kind.key)) {
         let Some(entry) = job.entry(kind.key) else {
@@ -257,7 +257,7 @@ pub(crate) fn components(
             let label = numbered(label, at);
             let mut body = converter.convert(kind.fields, source);
             finish(kind.component, source, &mut body);
-            blocks.push(Block::new(kind.component, &label, body));
+            blocks.push(GeneratedBlock::new(kind.component, &label, body));
             targets.push(format!("{}.{label}.targets", kind.component));
         }
     }
@@ -275,18 +275,21 @@ pub(crate) fn numbered(label: &str, at: usize) -> String {
 /// Returns one object per target in `static_configs`. A group without targets gets `lone`.
 pub(crate) fn static_targets(
     converter: &mut Converter,
-    job: &Node,
+    job: &YamlNode,
     lone: Option<&str>,
 ) -> Vec<String> {
-    const GROUP: &[Field] = &[elsewhere("targets"), elsewhere("labels")];
+    const GROUP: &[FieldMapping] = &[elsewhere("targets"), elsewhere("labels")];
     let mut found = Vec::new();
     for group in job
         .get("static_configs")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default()
     {
         converter.convert(GROUP, group);
-        let targets = group.get("targets").map(Node::elements).unwrap_or_default();
+        let targets = group
+            .get("targets")
+            .map(YamlNode::elements)
+            .unwrap_or_default();
         let mut addresses: Vec<_> = targets
             .iter()
             .map(|target| converter.text(target))
@@ -294,7 +297,10 @@ pub(crate) fn static_targets(
         if addresses.is_empty() {
             addresses.extend(lone.map(quote));
         }
-        let labels = group.get("labels").map(Node::entries).unwrap_or_default();
+        let labels = group
+            .get("labels")
+            .map(YamlNode::entries)
+            .unwrap_or_default();
         let labels: Vec<_> = labels
             .iter()
             .map(|label| (label.key.clone(), converter.text(&label.value)))

@@ -3,7 +3,7 @@
 //! configures.
 
 use crate::{
-    body::{Block, Body, label, list, quote},
+    body::{BlockBody, GeneratedBlock, label, list, quote},
     table::sorted_object,
     wiring::PipelineWiring,
 };
@@ -71,16 +71,16 @@ fn plain(text: &str) -> String {
 }
 
 /// Adds a stage whose `values` are these expressions.
-pub(crate) fn values(stage: &str, values: Vec<(String, String)>, stages: &mut Body) {
+pub(crate) fn values(stage: &str, values: Vec<(String, String)>, stages: &mut BlockBody) {
     if !values.is_empty() {
-        let mut body = Body::default();
+        let mut body = BlockBody::default();
         body.set("values", sorted_object(values));
         stages.block(stage, body);
     }
 }
 
 /// Adds a stage that promotes extracted values to labels of the same names.
-pub(crate) fn labels(names: &[String], stages: &mut Body) {
+pub(crate) fn labels(names: &[String], stages: &mut BlockBody) {
     let same = names.iter().map(|name| (name.clone(), quote("")));
     values("stage.labels", same.collect(), stages);
 }
@@ -91,8 +91,8 @@ pub(crate) fn copy(name: &str, operand: &str) -> String {
 }
 
 /// Adds stages that set a field as a label or as structured metadata.
-pub(crate) fn set(name: &str, template: String, is_label: bool, stages: &mut Body) {
-    let mut stage = Body::default();
+pub(crate) fn set(name: &str, template: String, is_label: bool, stages: &mut BlockBody) {
+    let mut stage = BlockBody::default();
     stage.set("source", quote(name));
     stage.set("template", template);
     stages.block("stage.template", stage);
@@ -106,7 +106,7 @@ pub(crate) fn set(name: &str, template: String, is_label: bool, stages: &mut Bod
 
 /// Adds a stage that replaces a scalar JSON value in the line with null. This only approximates
 /// removing a field, so the caller must report an error.
-pub(crate) fn remove(path: &str, stages: &mut Body) {
+pub(crate) fn remove(path: &str, stages: &mut BlockBody) {
     // These fields are metadata or the line itself, not keys in the line.
     const ADDED: [&str; 11] = [
         "docker",
@@ -127,7 +127,7 @@ pub(crate) fn remove(path: &str, stages: &mut Body) {
     let key = display(path.rsplit('.').next().unwrap_or_default());
     let text = r#""(?:[^"\\]|\\.)*""#;
     let word = r#"[^\s",{}\[\]]+"#;
-    let mut stage = Body::default();
+    let mut stage = BlockBody::default();
     let expression = format!(r#""{}"\s*:\s*({text}|{word})"#, escape(&key));
     stage.set("expression", quote(&expression));
     stage.set("replace", quote("null"));
@@ -147,14 +147,14 @@ pub(crate) fn escape(text: &str) -> String {
 }
 
 /// Adds stages that drop the lines for which a template condition is false.
-pub(crate) fn keep(test: &str, stages: &mut Body) {
+pub(crate) fn keep(test: &str, stages: &mut BlockBody) {
     const RESULT: &str = "wanted";
-    let mut template = Body::default();
+    let mut template = BlockBody::default();
     template.set("source", quote(RESULT));
     let text = format!("{{{{ if {test} }}}}yes{{{{ else }}}}no{{{{ end }}}}");
     template.set("template", quote(&text));
     stages.block("stage.template", template);
-    let mut drop = Body::default();
+    let mut drop = BlockBody::default();
     drop.set("source", quote(RESULT));
     drop.set("value", quote("no"));
     drop.set("drop_counter_reason", quote("filter"));
@@ -162,9 +162,13 @@ pub(crate) fn keep(test: &str, stages: &mut Body) {
 }
 
 /// Adds stages that set these extracted and static labels and drop all others.
-pub(crate) fn only(found: Vec<(String, String)>, fixed: Vec<(String, String)>, stages: &mut Body) {
+pub(crate) fn only(
+    found: Vec<(String, String)>,
+    fixed: Vec<(String, String)>,
+    stages: &mut BlockBody,
+) {
     let names = found.iter().chain(&fixed).map(|(name, _)| quote(name));
-    let mut keep = Body::default();
+    let mut keep = BlockBody::default();
     keep.set("values", list(&names.collect::<Vec<_>>()));
     let is_nothing = found.is_empty() && fixed.is_empty();
     values("stage.labels", found, stages);
@@ -176,10 +180,10 @@ pub(crate) fn only(found: Vec<(String, String)>, fixed: Vec<(String, String)>, s
 }
 
 /// Adds a stage that drops these labels, if there are any.
-pub(crate) fn drop_labels(names: &[String], stages: &mut Body) {
+pub(crate) fn drop_labels(names: &[String], stages: &mut BlockBody) {
     if !names.is_empty() {
         let names: Vec<_> = names.iter().map(|name| quote(name)).collect();
-        let mut stage = Body::default();
+        let mut stage = BlockBody::default();
         stage.set("values", list(&names));
         stages.block("stage.label_drop", stage);
     }
@@ -191,7 +195,7 @@ pub(crate) fn with_pod_labels<'a>(
     found: Vec<(String, String)>,
     fixed: Vec<(String, String)>,
     read: impl IntoIterator<Item = &'a String>,
-    stages: &mut Body,
+    stages: &mut BlockBody,
 ) {
     let mut helpers: Vec<String> = read.into_iter().map(|path| name(path)).collect();
     helpers.extend(["filename", "stream"].map(ToOwned::to_owned));
@@ -204,16 +208,16 @@ pub(crate) fn with_pod_labels<'a>(
 }
 
 /// Returns a relabel rule that copies a label.
-pub(crate) fn rule(from: &str, to: &str) -> Body {
-    let mut rule = Body::default();
+pub(crate) fn rule(from: &str, to: &str) -> BlockBody {
+    let mut rule = BlockBody::default();
     rule.set("source_labels", list(&[quote(from)]));
     rule.set("target_label", quote(to));
     rule
 }
 
 /// Returns a relabel rule that keeps or drops by a label's value.
-pub(crate) fn choice(label: &str, regex: &str, action: &str) -> Body {
-    let mut rule = Body::default();
+pub(crate) fn choice(label: &str, regex: &str, action: &str) -> BlockBody {
+    let mut rule = BlockBody::default();
     rule.set("source_labels", list(&[quote(label)]));
     rule.set("regex", quote(regex));
     rule.set("action", quote(action));
@@ -225,7 +229,7 @@ pub(crate) fn choice(label: &str, regex: &str, action: &str) -> Body {
 pub(crate) fn rules<'a>(
     read: impl IntoIterator<Item = &'a String>,
     known: &[(&str, &str)],
-) -> Vec<Body> {
+) -> Vec<BlockBody> {
     let found = |path: &String| {
         let fits = |(start, _): &&(&str, &str)| {
             if start.ends_with('.') {
@@ -247,21 +251,21 @@ pub(crate) fn pods(
     wiring: &mut PipelineWiring,
     key: &str,
     node: &str,
-    selector: Body,
-    rules: Vec<Body>,
+    selector: BlockBody,
+    rules: Vec<BlockBody>,
 ) -> String {
     let key = label(key);
-    let mut selectors = Body::default();
+    let mut selectors = BlockBody::default();
     selectors.set("role", quote("pod"));
     selectors.set("field", format!("\"spec.nodeName=\" + {node}"));
     selectors.append(selector);
-    let mut discovery = Body::default();
+    let mut discovery = BlockBody::default();
     discovery.set("role", quote("pod"));
     discovery.block("selectors", selectors);
     wiring
         .sources
-        .push(Block::new("discovery.kubernetes", &key, discovery));
-    let mut path = Body::default();
+        .push(GeneratedBlock::new("discovery.kubernetes", &key, discovery));
+    let mut path = BlockBody::default();
     let meta = [
         "__meta_kubernetes_pod_uid",
         "__meta_kubernetes_pod_container_name",
@@ -270,7 +274,7 @@ pub(crate) fn pods(
     path.set("separator", quote("/"));
     path.set("target_label", quote("__path__"));
     path.set("replacement", quote("/var/log/pods/*$1/*.log"));
-    let mut relabel = Body::default();
+    let mut relabel = BlockBody::default();
     relabel.set("targets", format!("discovery.kubernetes.{key}.targets"));
     relabel.block("rule", path);
     rules
@@ -278,6 +282,6 @@ pub(crate) fn pods(
         .for_each(|rule| relabel.block("rule", rule));
     wiring
         .sources
-        .push(Block::new("discovery.relabel", &key, relabel));
+        .push(GeneratedBlock::new("discovery.relabel", &key, relabel));
     format!("discovery.relabel.{key}.output")
 }

@@ -13,16 +13,16 @@ use std::collections::BTreeSet;
 
 use crate::{
     Exists,
-    body::{Body, label, list, quote},
+    body::{BlockBody, label, list, quote},
     events,
-    report::Level,
+    report::DiagnosticLevel,
     scalar::VariableSyntax,
-    table::{Converter, Field, also, elsewhere, group, ignored, moved, unsupported},
-    wiring::{Consumer, DataModel, PipelineWiring},
-    yaml::{self, Content, Node, SyntaxError},
+    table::{Converter, FieldMapping, also, elsewhere, group, ignored, moved, unsupported},
+    wiring::{DataConsumer, DataModel, PipelineWiring},
+    yaml::{self, NodeContent, SyntaxError, YamlNode},
 };
 
-const FILE: &[Field] = &[
+const FILE: &[FieldMapping] = &[
     elsewhere("parsers"),
     elsewhere("multiline_parsers"),
     group(
@@ -92,19 +92,19 @@ const FILE: &[Field] = &[
 const QUEUED_IN_WAL: &str = "accepted data is queued in the WAL until it is delivered";
 
 /// An input, filter or output, with its label in the result.
-struct Plugin<'a> {
-    settings: &'a Node,
+struct FluentBitPlugin<'a> {
+    settings: &'a YamlNode,
     plugin: String,
     key: String,
     /// The position among the plugins of its kind.
     index: usize,
 }
 
-struct Pipeline<'a> {
-    inputs: Vec<Plugin<'a>>,
-    filters: Vec<Plugin<'a>>,
-    outputs: Vec<Plugin<'a>>,
-    parsers: &'a [Node],
+struct FluentBitPipeline<'a> {
+    inputs: Vec<FluentBitPlugin<'a>>,
+    filters: Vec<FluentBitPlugin<'a>>,
+    outputs: Vec<FluentBitPlugin<'a>>,
+    parsers: &'a [YamlNode],
     /// The paths of the fields that filters and outputs use.
     read: BTreeSet<String>,
     wiring: PipelineWiring,
@@ -123,7 +123,7 @@ const TUNING_PREFIXES: [&str; 8] = [
 ];
 
 /// The settings of every plugin.
-const COMMON: &[Field] = &[
+const COMMON: &[FieldMapping] = &[
     elsewhere("name"),
     elsewhere("alias"),
     elsewhere("tag"),
@@ -142,7 +142,11 @@ const COMMON: &[Field] = &[
 ];
 
 /// Converts a plugin's settings with a field table.
-fn convert_settings(converter: &mut Converter, fields: &'static [Field], settings: &Node) -> Body {
+fn convert_settings(
+    converter: &mut Converter,
+    fields: &'static [FieldMapping],
+    settings: &YamlNode,
+) -> BlockBody {
     let mut rest = settings.clone();
     for entry in settings.entries() {
         let inner = TUNING_PREFIXES
@@ -150,7 +154,9 @@ fn convert_settings(converter: &mut Converter, fields: &'static [Field], setting
             .any(|start| entry.key.starts_with(start));
         if inner && fields.iter().all(|field| field.key() != entry.key) {
             let message = format!("`{}` is ignored: {QUEUED_IN_WAL}", entry.key);
-            converter.report.add(Level::Info, entry.line, message);
+            converter
+                .report
+                .add(DiagnosticLevel::Info, entry.line, message);
             rest.remove(&entry.key);
         }
     }
@@ -172,7 +178,7 @@ fn is_line(path: &str) -> bool {
 }
 
 /// Whether a boolean setting is enabled.
-fn is_on(settings: &Node, key: &str) -> bool {
+fn is_on(settings: &YamlNode, key: &str) -> bool {
     matches!(
         settings.text_of(key).to_lowercase().as_str(),
         "on" | "true" | "yes" | "1"
@@ -180,7 +186,7 @@ fn is_on(settings: &Node, key: &str) -> bool {
 }
 
 /// Parses a file in the classic or YAML format.
-pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
+pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut root = if classic::is(text) {
         classic::read(text)?
@@ -192,15 +198,15 @@ pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
 }
 
 /// Lowercases the keys down to the plugin settings, which are case-insensitive.
-fn lowercase_keys(node: &mut Node, depth: usize) {
+fn lowercase_keys(node: &mut YamlNode, depth: usize) {
     match &mut node.content {
-        Content::Map(entries) if depth < 3 => {
+        NodeContent::Map(entries) if depth < 3 => {
             for entry in entries {
                 entry.key = entry.key.to_lowercase();
                 lowercase_keys(&mut entry.value, depth + 1);
             }
         }
-        Content::List(elements) => elements
+        NodeContent::List(elements) => elements
             .iter_mut()
             .for_each(|element| lowercase_keys(element, depth)),
         _ => {}
@@ -208,21 +214,21 @@ fn lowercase_keys(node: &mut Node, depth: usize) {
 }
 
 /// Converts a configuration.
-pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
+pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::Braces, exists);
     converter.convert(FILE, root);
-    let nothing = Node::default();
+    let nothing = YamlNode::default();
     let pipeline = root.get("pipeline").unwrap_or(&nothing);
-    let list = |map: &'_ Node, key: &str| {
+    let list = |map: &'_ YamlNode, key: &str| {
         map.get(key)
-            .map(Node::elements)
+            .map(YamlNode::elements)
             .unwrap_or_default()
             .to_vec()
     };
     let [inputs, filters, outputs] =
         ["inputs", "filters", "outputs"].map(|key| list(pipeline, key));
     let parsers = list(root, "parsers");
-    let mut pipeline = Pipeline {
+    let mut pipeline = FluentBitPipeline {
         inputs: parts(&inputs),
         filters: parts(&filters),
         outputs: parts(&outputs),
@@ -237,7 +243,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
         filters::reads(filter.settings, &mut pipeline.read);
     }
     check_routing(&pipeline, &mut converter);
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     logging(root, &mut converter, &mut body);
     inputs::convert(&mut pipeline, &mut converter);
     filters::unused(&pipeline, &mut converter);
@@ -247,7 +253,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
 }
 
 /// Reports the routes that depend on tags that are only known at run time.
-fn check_routing(pipeline: &Pipeline<'_>, converter: &mut Converter) {
+fn check_routing(pipeline: &FluentBitPipeline<'_>, converter: &mut Converter) {
     for part in pipeline.filters.iter().chain(&pipeline.outputs) {
         converter.constant(part.settings, "match");
         if let Some(entry) = part.settings.entry("match_regex") {
@@ -272,8 +278,8 @@ fn check_routing(pipeline: &Pipeline<'_>, converter: &mut Converter) {
 }
 
 /// Labels each plugin instance with its alias or plugin name, plus a number if that is not unique.
-fn parts(settings: &[Node]) -> Vec<Plugin<'_>> {
-    let mut parts: Vec<Plugin<'_>> = Vec::new();
+fn parts(settings: &[YamlNode]) -> Vec<FluentBitPlugin<'_>> {
+    let mut parts: Vec<FluentBitPlugin<'_>> = Vec::new();
     for settings in settings {
         let plugin = settings.text_of("name").to_lowercase();
         let name = match settings.text_of("alias") {
@@ -287,7 +293,7 @@ fn parts(settings: &[Node]) -> Vec<Plugin<'_>> {
             name
         };
         let index = parts.len();
-        parts.push(Plugin {
+        parts.push(FluentBitPlugin {
             settings,
             plugin,
             key,
@@ -297,7 +303,7 @@ fn parts(settings: &[Node]) -> Vec<Plugin<'_>> {
     parts
 }
 
-fn logging(root: &Node, converter: &mut Converter, body: &mut Body) {
+fn logging(root: &YamlNode, converter: &mut Converter, body: &mut BlockBody) {
     let Some(service) = root.get("service") else {
         return;
     };
@@ -307,7 +313,7 @@ fn logging(root: &Node, converter: &mut Converter, body: &mut Body) {
         "debug" | "trace" => "debug",
         _ => return,
     };
-    let mut logging = Body::default();
+    let mut logging = BlockBody::default();
     logging.set("level", quote(level));
     body.block("logging", logging);
 }
@@ -347,7 +353,7 @@ fn may_match_tag(pattern: &str, tag: &str) -> bool {
 
 // === impl Part ===
 
-impl Plugin<'_> {
+impl FluentBitPlugin<'_> {
     /// Returns the tag of an input's records. A `*` stands for a part that is set at run time.
     fn tag(&self) -> String {
         match self.settings.text_of("tag") {
@@ -371,13 +377,13 @@ impl Plugin<'_> {
     fn patterns(&self) -> impl Iterator<Item = &str> {
         filters::elements(self.settings, "match")
             .iter()
-            .filter_map(Node::text)
+            .filter_map(YamlNode::text)
     }
 }
 
 // === impl Pipeline ===
 
-impl Pipeline<'_> {
+impl FluentBitPipeline<'_> {
     /// Returns the receivers of the outputs that match a tag.
     fn receivers(
         &mut self,
@@ -387,13 +393,15 @@ impl Pipeline<'_> {
         form: DataModel,
     ) -> Vec<String> {
         let taking = self.outputs.iter().filter(|output| output.matches(tag));
-        let consumers: Vec<Consumer> = taking
+        let consumers: Vec<DataConsumer> = taking
             .filter_map(|output| outputs::consumer(output, form))
             .collect();
         if consumers.is_empty() {
             let message = "no converted output matches this input, so its data is discarded; connect it \
                  in the result";
-            converter.report.add(Level::Warning, line, message);
+            converter
+                .report
+                .add(DiagnosticLevel::Warning, line, message);
         }
         self.wiring.reach(form, &consumers)
     }
@@ -404,7 +412,7 @@ impl Pipeline<'_> {
         line: usize,
         tag: &str,
         form: DataModel,
-        body: &mut Body,
+        body: &mut BlockBody,
     ) {
         let receivers = self.receivers(converter, line, tag, form);
         body.set("forward_to", list(&receivers));

@@ -1,16 +1,16 @@
 //! Converts Prometheus's common HTTP client settings.
 
 use crate::{
-    body::{Body, list, quote},
+    body::{BlockBody, list, quote},
     table::{
-        Converter, Field, also, block, boolean, custom, elsewhere, map, sorted_object, text, texts,
-        texts_map, unsupported,
+        Converter, FieldMapping, also, block, boolean, custom, elsewhere, map, sorted_object, text,
+        texts, texts_map, unsupported,
     },
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 /// The keys of `tls_config`.
-pub(crate) const TLS: &[Field] = &[
+pub(crate) const TLS: &[FieldMapping] = &[
     text("ca").named("ca_pem"),
     text("ca_file"),
     text("cert").named("cert_pem"),
@@ -26,14 +26,14 @@ pub(crate) const TLS: &[Field] = &[
     ),
 ];
 
-const PROXY: &[Field] = &[
+const PROXY: &[FieldMapping] = &[
     text("proxy_url"),
     text("no_proxy"),
     boolean("proxy_from_environment"),
     texts_map("proxy_connect_header"),
 ];
 
-const BASIC_AUTH: &[Field] = &[
+const BASIC_AUTH: &[FieldMapping] = &[
     text("username"),
     unsupported(
         "username_file",
@@ -43,13 +43,13 @@ const BASIC_AUTH: &[Field] = &[
     text("password_file"),
 ];
 
-const AUTHORIZATION: &[Field] = &[
+const AUTHORIZATION: &[FieldMapping] = &[
     text("type").required().absent("Bearer"),
     text("credentials"),
     text("credentials_file"),
 ];
 
-const OAUTH2: &[Field] = &[
+const OAUTH2: &[FieldMapping] = &[
     text("client_id"),
     text("client_secret"),
     text("client_secret_file"),
@@ -61,7 +61,7 @@ const OAUTH2: &[Field] = &[
 ];
 
 /// The HTTP client keys that appear inline in many sections.
-pub(crate) const CLIENT: &[Field] = &[
+pub(crate) const CLIENT: &[FieldMapping] = &[
     also(CREDENTIALS),
     block("oauth2", OAUTH2),
     also(PROXY),
@@ -71,7 +71,7 @@ pub(crate) const CLIENT: &[Field] = &[
     custom("http_headers", headers),
 ];
 
-const CREDENTIALS: &[Field] = &[
+const CREDENTIALS: &[FieldMapping] = &[
     block("basic_auth", BASIC_AUTH),
     block("authorization", AUTHORIZATION),
     custom("bearer_token", |converter, client, body| {
@@ -89,17 +89,23 @@ const CREDENTIALS: &[Field] = &[
 ];
 
 /// Converts the deprecated bearer token keys to `authorization`, as Prometheus does.
-fn bearer(converter: &mut Converter, client: &Node, key: &str, name: &str, body: &mut Body) {
+fn bearer(
+    converter: &mut Converter,
+    client: &YamlNode,
+    key: &str,
+    name: &str,
+    body: &mut BlockBody,
+) {
     if let Some(value) = client.get(key) {
-        let mut authorization = Body::default();
+        let mut authorization = BlockBody::default();
         authorization.set("type", quote("Bearer"));
         authorization.set(name, converter.text(value));
         body.block("authorization", authorization);
     }
 }
 
-fn headers(converter: &mut Converter, client: &Node, body: &mut Body) {
-    const HEADER: &[Field] = &[
+fn headers(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
+    const HEADER: &[FieldMapping] = &[
         elsewhere("values"),
         elsewhere("secrets"),
         unsupported(
@@ -114,7 +120,7 @@ fn headers(converter: &mut Converter, client: &Node, body: &mut Body) {
     for header in headers.entries() {
         converter.convert(HEADER, &header.value);
         let values = ["values", "secrets"].map(|key| header.value.get(key));
-        let values = values.into_iter().flatten().flat_map(Node::elements);
+        let values = values.into_iter().flatten().flat_map(YamlNode::elements);
         let values: Vec<_> = values.map(|value| converter.text(value)).collect();
         found.push((header.key.clone(), list(&values)));
     }

@@ -34,14 +34,14 @@ mod vector;
 mod wiring;
 mod yaml;
 
-pub use report::{Diagnostic, Level};
+pub use report::{Diagnostic, DiagnosticLevel};
 
 use std::borrow::Cow;
 
-use body::Body;
-use report::Report;
+use body::BlockBody;
+use report::ConversionReport;
 use syntax::SourceFile;
-use yaml::{Content, Node};
+use yaml::{NodeContent, YamlNode};
 
 /// Returns whether a component is available.
 pub type Exists = fn(&str) -> bool;
@@ -65,19 +65,19 @@ pub enum Format {
 
 /// The result of a conversion.
 #[derive(Clone, Debug)]
-pub struct Conversion {
+pub struct ConversionResult {
     /// The formatted configuration with everything that could be converted, or `None` after a
-    /// [critical](Level::Critical) error.
+    /// [critical](DiagnosticLevel::Critical) error.
     pub text: Option<String>,
     /// The diagnostics, in source order.
     pub diagnostics: Vec<Diagnostic>,
 }
 
-impl Conversion {
+impl ConversionResult {
     /// Returns the configuration, unless there are errors and `bypass_errors` is `false`.
     pub fn accepted(&self, bypass_errors: bool) -> Option<&str> {
         let text = self.text.as_deref();
-        text.filter(|_| bypass_errors || !self.has(Level::Error))
+        text.filter(|_| bypass_errors || !self.has(DiagnosticLevel::Error))
     }
 
     /// Formats the diagnostics, one per line, followed by a summary.
@@ -97,7 +97,7 @@ impl Conversion {
         said.chain([format!("{end}\n")]).collect()
     }
 
-    fn has(&self, level: Level) -> bool {
+    fn has(&self, level: DiagnosticLevel) -> bool {
         self.diagnostics
             .iter()
             .any(|diagnostic| diagnostic.level == level)
@@ -110,7 +110,7 @@ const EXPAND: [&str; 2] = ["-config.expand-env", "-config.expand-env=true"];
 /// Converts a configuration. `flags` are the source program's command-line flags; any that do not
 /// affect the configuration are rejected. Parts without an available component are reported as
 /// errors.
-pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Conversion {
+pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> ConversionResult {
     let mut text = Cow::Borrowed(text);
     for flag in flags {
         let single = flag
@@ -133,7 +133,7 @@ pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Co
         Format::Vector => yaml::read_with_variables(&text),
         _ => yaml::read(&text),
     };
-    let is_map = |root: &Node| matches!(root.content, Content::Map(_));
+    let is_map = |root: &YamlNode| matches!(root.content, NodeContent::Map(_));
     if !root.as_ref().is_ok_and(is_map) && is_alloy_syntax(&text) {
         let reason = "this file is already in Alloy syntax and needs no conversion";
         return fail(None, reason.to_owned());
@@ -159,16 +159,16 @@ fn is_alloy_syntax(text: &str) -> bool {
     !file.body.statements.is_empty() && !diagnostics.has_errors()
 }
 
-fn fail(line: Option<usize>, reason: String) -> Conversion {
-    let mut report = Report::default();
-    report.add(Level::Critical, line, reason);
-    Conversion {
+fn fail(line: Option<usize>, reason: String) -> ConversionResult {
+    let mut report = ConversionReport::default();
+    report.add(DiagnosticLevel::Critical, line, reason);
+    ConversionResult {
         text: None,
         diagnostics: report.finish(),
     }
 }
 
-fn finish(mut report: Report, body: &Body) -> Conversion {
+fn finish(mut report: ConversionReport, body: &BlockBody) -> ConversionResult {
     let mut ids: Vec<_> = body.ids().collect();
     ids.sort();
     for pair in ids.windows(2).filter(|pair| pair[0] == pair[1]) {
@@ -176,17 +176,17 @@ fn finish(mut report: Report, body: &Body) -> Conversion {
             "two components would have the ID `{}`; rename one of them in the source file",
             pair[0]
         );
-        report.add(Level::Critical, None, message);
+        report.add(DiagnosticLevel::Critical, None, message);
     }
     let printed = body.print();
     if let Err(error) = &printed {
-        report.add(Level::Critical, None, error.to_string());
+        report.add(DiagnosticLevel::Critical, None, error.to_string());
     }
     let diagnostics = report.finish();
     let critical = diagnostics
         .iter()
-        .any(|diagnostic| diagnostic.level == Level::Critical);
-    Conversion {
+        .any(|diagnostic| diagnostic.level == DiagnosticLevel::Critical);
+    ConversionResult {
         text: printed.ok().filter(|_| !critical),
         diagnostics,
     }

@@ -17,11 +17,11 @@ mod transport;
 
 use crate::{
     Exists,
-    body::{Block, Body, label, label_in, list, quote},
-    report::Level,
+    body::{BlockBody, GeneratedBlock, label, label_in, list, quote},
+    report::DiagnosticLevel,
     scalar::VariableSyntax,
-    table::{Converter, Field, elsewhere, group, ignored, moved, unsupported},
-    yaml::{Content, Node},
+    table::{Converter, FieldMapping, elsewhere, group, ignored, moved, unsupported},
+    yaml::{NodeContent, YamlNode},
 };
 
 /// A Collector component type that has an equivalent.
@@ -29,7 +29,7 @@ struct CollectorComponent {
     /// The type name and its aliases.
     names: &'static [&'static str],
     component: &'static str,
-    fields: &'static [Field],
+    fields: &'static [FieldMapping],
     /// The signals that it emits.
     signals: &'static [&'static str],
     /// Builds additional components that it needs.
@@ -37,18 +37,18 @@ struct CollectorComponent {
 }
 
 /// Adds arguments to a component and returns its additional components.
-type Companions = fn(&mut Converter, &ComponentSource<'_>, &mut Body) -> Vec<Block>;
+type Companions = fn(&mut Converter, &ComponentSource<'_>, &mut BlockBody) -> Vec<GeneratedBlock>;
 
 /// The source configuration of a component.
 struct ComponentSource<'a> {
-    root: &'a Node,
-    settings: &'a Node,
+    root: &'a YamlNode,
+    settings: &'a YamlNode,
     label: &'a str,
 }
 
 const SIGNALS: &[&str] = &["metrics", "logs", "traces"];
 
-const FILE: &[Field] = &[
+const FILE: &[FieldMapping] = &[
     elsewhere("receivers"),
     elsewhere("processors"),
     elsewhere("exporters"),
@@ -112,25 +112,25 @@ struct CollectorPipeline {
 
 struct PipelineBuilder<'a> {
     exists: Exists,
-    root: &'a Node,
+    root: &'a YamlNode,
     /// A prefix for all labels.
     prefix: &'a str,
     all: Vec<CollectorPipeline>,
 }
 
 /// Converts a configuration.
-pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
+pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::Collector, exists);
     converter.convert(FILE, root);
     unknown_schemes(&mut converter, root);
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     logging(root, &mut body);
     add(&mut converter, root, "", &mut body);
     (converter, body)
 }
 
 /// Adds the components of a configuration, with a prefix on their labels.
-pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &mut Body) {
+pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body: &mut BlockBody) {
     let service = root.get("service").cloned().unwrap_or_default();
     extensions::convert(converter, root, &service, body);
     let pipelines = PipelineBuilder {
@@ -152,11 +152,11 @@ pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &m
 }
 
 /// Returns the pipelines sorted by group, then in [`SIGNALS`] order.
-fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<CollectorPipeline> {
+fn read(converter: &mut Converter, root: &YamlNode, service: &YamlNode) -> Vec<CollectorPipeline> {
     let mut pipelines = Vec::new();
     for entry in service
         .get("pipelines")
-        .map(Node::entries)
+        .map(YamlNode::entries)
         .unwrap_or_default()
     {
         let (signal, group) = parts(&entry.key);
@@ -166,7 +166,11 @@ fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<Collector
             continue;
         }
         let ids = |key: &str| {
-            let ids = entry.value.get(key).map(Node::elements).unwrap_or_default();
+            let ids = entry
+                .value
+                .get(key)
+                .map(YamlNode::elements)
+                .unwrap_or_default();
             ids.iter()
                 .filter_map(|id| id.text().map(str::to_owned))
                 .collect::<Vec<_>>()
@@ -177,7 +181,9 @@ fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<Collector
                 "the pipeline `{}` has no receiver or no exporter",
                 entry.key
             );
-            converter.report.add(Level::Critical, entry.line, message);
+            converter
+                .report
+                .add(DiagnosticLevel::Critical, entry.line, message);
         }
         pipelines.push(CollectorPipeline {
             group: group.to_owned(),
@@ -192,14 +198,14 @@ fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<Collector
     pipelines.sort_by(|a, b| (&a.group, place(&a.signal)).cmp(&(&b.group, place(&b.signal))));
     part(
         &mut pipelines,
-        root.get("connectors").unwrap_or(&Node::default()),
+        root.get("connectors").unwrap_or(&YamlNode::default()),
     );
     pipelines
 }
 
 /// Gives a pipeline its own processors if it shares one with a pipeline of the same group that
 /// feeds it through a connector. Sharing it would create a cycle.
-fn part(pipelines: &mut [CollectorPipeline], connectors: &Node) {
+fn part(pipelines: &mut [CollectorPipeline], connectors: &YamlNode) {
     let loops = |to: &CollectorPipeline| {
         pipelines.iter().any(|from| {
             let connects =
@@ -334,7 +340,7 @@ impl PipelineBuilder<'_> {
         converter: &mut Converter,
         group: &str,
         used: &mut Vec<String>,
-        body: &mut Body,
+        body: &mut BlockBody,
     ) {
         let here = || {
             self.all
@@ -384,7 +390,7 @@ impl PipelineBuilder<'_> {
         }
     }
 
-    fn processors(&self, converter: &mut Converter, place: &str, body: &mut Body) {
+    fn processors(&self, converter: &mut Converter, place: &str, body: &mut BlockBody) {
         let here = || {
             self.all
                 .iter()
@@ -411,13 +417,15 @@ impl PipelineBuilder<'_> {
         group: &str,
         id: &str,
         next: &dyn Fn(&str) -> Vec<String>,
-        body: &mut Body,
+        body: &mut BlockBody,
     ) {
         let entry = self.root.get(section).and_then(|section| section.entry(id));
         let Some(entry) = entry else {
             let message =
                 format!("a pipeline refers to `{id}`, which is not defined in `{section}`");
-            converter.report.add(Level::Critical, None, message);
+            converter
+                .report
+                .add(DiagnosticLevel::Critical, None, message);
             return;
         };
         let Some(component) = self::known(known, id) else {
@@ -443,7 +451,7 @@ impl PipelineBuilder<'_> {
             companions.into_iter().for_each(|block| body.push(block));
         }
         if !component.signals.is_empty() {
-            let mut output = Body::default();
+            let mut output = BlockBody::default();
             for signal in component.signals {
                 let consumers = next(signal);
                 if !consumers.is_empty() {
@@ -452,7 +460,7 @@ impl PipelineBuilder<'_> {
             }
             made.block("output", output);
         }
-        body.push(Block::new(component.component, &label, made));
+        body.push(GeneratedBlock::new(component.component, &label, made));
     }
 
     fn label(&self, group: &str, id: &str) -> String {
@@ -530,14 +538,14 @@ fn unique<'a>(ids: impl Iterator<Item = &'a String>) -> Vec<&'a String> {
     found
 }
 
-fn logging(root: &Node, body: &mut Body) {
+fn logging(root: &YamlNode, body: &mut BlockBody) {
     let telemetry = root
         .get("service")
         .and_then(|service| service.get("telemetry"));
     let Some(logs) = telemetry.and_then(|telemetry| telemetry.get("logs")) else {
         return;
     };
-    let mut logging = Body::default();
+    let mut logging = BlockBody::default();
     let variables = VariableSyntax::Collector;
     let level = logs.text_of("level");
     let word = level.to_ascii_lowercase();
@@ -555,9 +563,9 @@ fn logging(root: &Node, body: &mut Body) {
 }
 
 /// Reports providers such as `${file:path}`, which only the Collector resolves.
-fn unknown_schemes(converter: &mut Converter, node: &Node) {
+fn unknown_schemes(converter: &mut Converter, node: &YamlNode) {
     match &node.content {
-        Content::Scalar { text, .. } => {
+        NodeContent::Scalar { text, .. } => {
             let schemes = text
                 .split("${")
                 .skip(1)
@@ -576,12 +584,12 @@ fn unknown_schemes(converter: &mut Converter, node: &Node) {
                 converter.report.error(node.line, message);
             }
         }
-        Content::List(elements) => {
+        NodeContent::List(elements) => {
             elements
                 .iter()
                 .for_each(|element| unknown_schemes(converter, element));
         }
-        Content::Map(entries) => {
+        NodeContent::Map(entries) => {
             entries
                 .iter()
                 .for_each(|entry| unknown_schemes(converter, &entry.value));

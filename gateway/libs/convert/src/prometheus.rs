@@ -7,22 +7,22 @@ use std::time::Duration;
 
 use crate::{
     Exists,
-    body::{Block, Body, concat, label, label_in, list},
+    body::{BlockBody, GeneratedBlock, concat, label, label_in, list},
     discovery::{self, static_targets},
     http_client::CLIENT,
     relabel,
-    report::Level,
+    report::DiagnosticLevel,
     scalar::{self, VariableSyntax},
     table::{
-        Converter, Field, FieldKind, also, block, boolean, bytes, custom, duration, elsewhere,
-        group, ignored, map, moved, number, text, texts, texts_map, unsupported,
+        Converter, FieldKind, FieldMapping, also, block, boolean, bytes, custom, duration,
+        elsewhere, group, ignored, map, moved, number, text, texts, texts_map, unsupported,
     },
-    yaml::{Entry, Node},
+    yaml::{MapEntry, YamlNode},
 };
 
 const RULES: &str = "Corten does not evaluate rules; run them in Prometheus or Mimir";
 
-const FILE: &[Field] = &[
+const FILE: &[FieldMapping] = &[
     group("global", GLOBALS),
     elsewhere("scrape_configs"),
     elsewhere("remote_write"),
@@ -52,7 +52,7 @@ const FILE: &[Field] = &[
 ];
 
 /// The `global` keys that are not job defaults.
-const GLOBAL: &[Field] = &[
+const GLOBAL: &[FieldMapping] = &[
     elsewhere("external_labels"),
     ignored("evaluation_interval", RULES),
     ignored("rule_query_offset", RULES),
@@ -60,7 +60,7 @@ const GLOBAL: &[Field] = &[
 ];
 
 /// The keys of a job.
-pub(crate) const JOB: &[Field] = &[
+pub(crate) const JOB: &[FieldMapping] = &[
     text("job_name"),
     boolean("honor_labels"),
     boolean("honor_timestamps").default("true"),
@@ -82,7 +82,7 @@ pub(crate) const JOB: &[Field] = &[
 ];
 
 /// The job keys that default to their value in `global`.
-const DEFAULTS: &[Field] = &[
+const DEFAULTS: &[FieldMapping] = &[
     boolean("always_scrape_classic_histograms").named("scrape_classic_histograms"),
     duration("scrape_interval").default("1m"),
     duration("scrape_timeout").default("10s"),
@@ -107,7 +107,7 @@ const DEFAULTS: &[Field] = &[
     text("metric_name_escaping_scheme"),
 ];
 
-const ENDPOINT: &[Field] = &[
+const ENDPOINT: &[FieldMapping] = &[
     text("name"),
     text("url"),
     duration("remote_timeout").default("30s"),
@@ -142,7 +142,7 @@ const ENDPOINT: &[Field] = &[
     custom("write_relabel_configs", |converter, endpoint, body| {
         for rule in endpoint
             .get("write_relabel_configs")
-            .map(Node::elements)
+            .map(YamlNode::elements)
             .unwrap_or_default()
         {
             let rule = converter.convert(relabel::RULE, rule);
@@ -192,19 +192,19 @@ const ENDPOINT: &[Field] = &[
 ];
 
 /// All keys of `global`.
-pub(crate) const GLOBALS: &[Field] = &[also(GLOBAL), also(DEFAULTS)];
+pub(crate) const GLOBALS: &[FieldMapping] = &[also(GLOBAL), also(DEFAULTS)];
 
 /// The generated components, in pipeline order.
 #[derive(Default)]
 pub(crate) struct GeneratedComponents {
-    discoveries: Vec<Block>,
-    rules: Vec<Block>,
-    scrapes: Vec<Block>,
-    metric_rules: Vec<Block>,
+    discoveries: Vec<GeneratedBlock>,
+    rules: Vec<GeneratedBlock>,
+    scrapes: Vec<GeneratedBlock>,
+    metric_rules: Vec<GeneratedBlock>,
 }
 
 impl GeneratedComponents {
-    pub(crate) fn into_blocks(self) -> Vec<Block> {
+    pub(crate) fn into_blocks(self) -> Vec<GeneratedBlock> {
         let parts = [
             self.discoveries,
             self.rules,
@@ -214,7 +214,7 @@ impl GeneratedComponents {
         parts.into_iter().flatten().collect()
     }
 
-    pub(crate) fn append_to(self, body: &mut Body) {
+    pub(crate) fn append_to(self, body: &mut BlockBody) {
         self.into_blocks()
             .into_iter()
             .for_each(|part| body.push(part));
@@ -222,30 +222,32 @@ impl GeneratedComponents {
 }
 
 /// Converts a configuration.
-pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
+pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::None, exists);
     converter.convert(FILE, root);
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     add(&mut converter, root, "", &mut body);
     (converter, body)
 }
 
 /// Adds the components of a configuration, with a prefix on their labels.
-pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &mut Body) {
+pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body: &mut BlockBody) {
     let mut parts = GeneratedComponents::default();
     let mut labels = Vec::new();
     let write_label = label(prefix);
     let receiver = format!("prometheus.remote_write.{write_label}.receiver");
     for node in root
         .get("scrape_configs")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default()
     {
         let label = label_in(prefix, node.text_of("job_name"));
         if labels.contains(&label) {
             let message =
                 "another job has the same name, or one that maps to the same label; rename it";
-            converter.report.add(Level::Critical, node.line, message);
+            converter
+                .report
+                .add(DiagnosticLevel::Critical, node.line, message);
         }
         let names = (label.as_str(), receiver.as_str());
         job(
@@ -262,9 +264,12 @@ pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &m
 }
 
 /// Returns a job with the `global` defaults applied.
-pub(crate) fn inherit(root: &Node, job: &Node) -> Node {
+pub(crate) fn inherit(root: &YamlNode, job: &YamlNode) -> YamlNode {
     let mut whole = job.clone();
-    let global = root.get("global").map(Node::entries).unwrap_or_default();
+    let global = root
+        .get("global")
+        .map(YamlNode::entries)
+        .unwrap_or_default();
     let own = |key: &str| GLOBAL.iter().any(|field| field.key() == key);
     for entry in global.iter().filter(|entry| !own(&entry.key)) {
         whole.inherit(entry.clone());
@@ -278,7 +283,7 @@ pub(crate) fn inherit(root: &Node, job: &Node) -> Node {
         whole.remove("scrape_timeout");
         let key = "scrape_timeout".to_owned();
         entry.into_iter().for_each(|entry| {
-            whole.inherit(Entry {
+            whole.inherit(MapEntry {
                 key: key.clone(),
                 ..entry
             })
@@ -290,7 +295,7 @@ pub(crate) fn inherit(root: &Node, job: &Node) -> Node {
 /// Adds a job with the given label and receiver. Its discovered targets are appended to `targets`.
 pub(crate) fn job(
     converter: &mut Converter,
-    job: &Node,
+    job: &YamlNode,
     (label, receiver): (&str, &str),
     targets: Vec<String>,
     parts: &mut GeneratedComponents,
@@ -298,32 +303,32 @@ pub(crate) fn job(
     let mut receiver = receiver.to_owned();
     let rules = |key| job.get(key).filter(|rules| !rules.elements().is_empty());
     if let Some(rules) = rules("metric_relabel_configs") {
-        let mut relabel = Body::default();
+        let mut relabel = BlockBody::default();
         relabel.set("forward_to", list(&[receiver]));
         relabel::rules(converter, rules, &mut relabel);
         parts
             .metric_rules
-            .push(Block::new("prometheus.relabel", label, relabel));
+            .push(GeneratedBlock::new("prometheus.relabel", label, relabel));
         receiver = format!("prometheus.relabel.{label}.receiver");
     }
     let presets = target_labels::preset_rules(converter, job);
     let targets = self::targets(converter, job, label, targets, presets, parts);
-    let mut scrape = Body::default();
+    let mut scrape = BlockBody::default();
     scrape.set("targets", targets);
     scrape.set("forward_to", list(&[receiver]));
     scrape.append(converter.convert(JOB, job));
     parts
         .scrapes
-        .push(Block::new("prometheus.scrape", label, scrape));
+        .push(GeneratedBlock::new("prometheus.scrape", label, scrape));
 }
 
 /// Returns an expression for a job's targets after relabeling. `presets` are rules that precede the job's own.
 pub(crate) fn targets(
     converter: &mut Converter,
-    job: &Node,
+    job: &YamlNode,
     label: &str,
     mut targets: Vec<String>,
-    presets: Body,
+    presets: BlockBody,
     parts: &mut GeneratedComponents,
 ) -> String {
     let (blocks, found) = discovery::components(converter, job, label, None, |_, _, _| {});
@@ -334,13 +339,13 @@ pub(crate) fn targets(
     let mut targets = concat(&targets);
     let rules = job.get("relabel_configs");
     if let Some(rules) = rules.filter(|rules| !rules.elements().is_empty()) {
-        let mut relabel = Body::default();
+        let mut relabel = BlockBody::default();
         relabel.set("targets", targets);
         relabel.append(presets);
         relabel::rules(converter, rules, &mut relabel);
         parts
             .rules
-            .push(Block::new("discovery.relabel", label, relabel));
+            .push(GeneratedBlock::new("discovery.relabel", label, relabel));
         targets = format!("discovery.relabel.{label}.output");
     }
     targets
@@ -348,10 +353,10 @@ pub(crate) fn targets(
 
 /// Adds one remote write component with all endpoints. It is added even without endpoints, because
 /// the jobs refer to it.
-pub(crate) fn write(converter: &mut Converter, root: &Node, label: &str, body: &mut Body) {
+pub(crate) fn write(converter: &mut Converter, root: &YamlNode, label: &str, body: &mut BlockBody) {
     let endpoints = root
         .get("remote_write")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default();
     let jobs = root
         .entry("scrape_configs")
@@ -366,7 +371,7 @@ pub(crate) fn write(converter: &mut Converter, root: &Node, label: &str, body: &
         );
         converter.report.warn(jobs.line, message);
     }
-    let mut write = Body::default();
+    let mut write = BlockBody::default();
     let labels = root
         .get("global")
         .and_then(|global| global.get("external_labels"));
@@ -386,5 +391,5 @@ pub(crate) fn write(converter: &mut Converter, root: &Node, label: &str, body: &
         let endpoint = converter.convert(ENDPOINT, endpoint);
         write.block("endpoint", endpoint);
     }
-    body.push(Block::new("prometheus.remote_write", label, write));
+    body.push(GeneratedBlock::new("prometheus.remote_write", label, write));
 }

@@ -7,16 +7,16 @@ mod write;
 
 use crate::{
     Exists,
-    body::{Block, Body, concat, label_in, list, quote},
+    body::{BlockBody, GeneratedBlock, concat, label_in, list, quote},
     discovery::{self, static_targets},
     relabel,
-    report::Level,
+    report::DiagnosticLevel,
     scalar::VariableSyntax,
     table::{
-        Converter, Field, FieldKind, also, boolean, by_hand, duration, elsewhere, group, ignored,
-        moved, number, text, unsupported,
+        Converter, FieldKind, FieldMapping, also, boolean, by_hand, duration, elsewhere, group,
+        ignored, moved, number, text, unsupported,
     },
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 /// Promtail's default positions file.
@@ -25,7 +25,7 @@ const POSITIONS: &str = "/var/log/positions.yaml";
 const QUEUED_IN_WAL: &str = "log lines are queued in the WAL until Loki accepts them";
 
 /// The top-level keys. Most are converted by the functions below.
-const FILE: &[Field] = &[
+const FILE: &[FieldMapping] = &[
     elsewhere("client"),
     elsewhere("clients"),
     elsewhere("scrape_configs"),
@@ -90,7 +90,7 @@ const SERVER: &[(&str, &str)] = &[
     ("health_check_target", "`/-/ready` reports component health"),
 ];
 
-const JOB: &[Field] = &[
+const JOB: &[FieldMapping] = &[
     elsewhere("job_name"),
     elsewhere("pipeline_stages"),
     elsewhere("relabel_configs"),
@@ -114,22 +114,22 @@ const JOB: &[Field] = &[
 ];
 
 /// Converts a configuration.
-pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
+pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::Braces, exists);
     converter.convert(FILE, root);
     server(&mut converter, root);
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     add(&mut converter, root, "", &mut body);
     (converter, body)
 }
 
 /// Adds the components of a configuration, with a prefix on their labels.
-pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &mut Body) {
+pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body: &mut BlockBody) {
     let (writes, receivers) = write::components(converter, root, prefix);
     let mut labels = Vec::new();
     for node in root
         .get("scrape_configs")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default()
     {
         converter.convert(JOB, node);
@@ -137,14 +137,16 @@ pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &m
         if labels.contains(&label) {
             let message =
                 "another job has the same name, or one that maps to the same label; rename it";
-            converter.report.add(Level::Critical, node.line, message);
+            converter
+                .report
+                .add(DiagnosticLevel::Critical, node.line, message);
         }
         labels.push(label.clone());
         let mut job = JobConversion {
             root,
             node,
             label,
-            body: Body::default(),
+            body: BlockBody::default(),
             targets: Vec::new(),
             receivers: receivers.clone(),
             presets: Vec::new(),
@@ -156,8 +158,12 @@ pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &m
     writes.into_iter().for_each(|write| body.push(write));
 }
 
-fn server(converter: &mut Converter, root: &Node) {
-    for entry in root.get("server").map(Node::entries).unwrap_or_default() {
+fn server(converter: &mut Converter, root: &YamlNode) {
+    for entry in root
+        .get("server")
+        .map(YamlNode::entries)
+        .unwrap_or_default()
+    {
         let off = entry.value.is_off();
         let known = SERVER.iter().find(|(key, _)| *key == entry.key && !off);
         if let Some((key, alternative)) = known {
@@ -169,16 +175,16 @@ fn server(converter: &mut Converter, root: &Node) {
 
 /// The state of a job's conversion.
 struct JobConversion<'a> {
-    root: &'a Node,
-    node: &'a Node,
+    root: &'a YamlNode,
+    node: &'a YamlNode,
     label: String,
-    body: Body,
+    body: BlockBody,
     /// Expressions for its discovered targets.
     targets: Vec<String>,
     /// The receivers that its sources forward to.
     receivers: Vec<String>,
     /// Generated relabel rules that precede the job's own.
-    presets: Vec<Body>,
+    presets: Vec<BlockBody>,
     /// The relabel component, once it has been created.
     rules: Option<String>,
 }
@@ -199,13 +205,14 @@ impl JobConversion<'_> {
         sources::services(self, converter);
     }
 
-    fn push(&mut self, component: &str, body: Body) {
-        self.body.push(Block::new(component, &self.label, body));
+    fn push(&mut self, component: &str, body: BlockBody) {
+        self.body
+            .push(GeneratedBlock::new(component, &self.label, body));
     }
 
     fn discover(&mut self, converter: &mut Converter) {
         let docker = Some("docker_sd_configs");
-        let pods_of_this_node = |component: &str, source: &Node, body: &mut Body| {
+        let pods_of_this_node = |component: &str, source: &YamlNode, body: &mut BlockBody| {
             if component == "discovery.kubernetes" && source.text_of("role") == "pod" {
                 body.block("selectors", this_node());
             }
@@ -221,22 +228,23 @@ impl JobConversion<'_> {
     }
 
     fn files(&mut self, converter: &mut Converter) {
-        const ARCHIVE: &[Field] = &[
+        const ARCHIVE: &[FieldMapping] = &[
             boolean("enabled"),
             duration("initial_delay"),
             text("format"),
         ];
-        const WATCH: &[Field] = &[
+        const WATCH: &[FieldMapping] = &[
             duration("min_poll_frequency").default("250ms"),
             duration("max_poll_frequency").default("250ms"),
         ];
-        const MATCH: &[Field] = &[duration("sync_period").default("10s"), elsewhere("stdin")];
+        const MATCH: &[FieldMapping] =
+            &[duration("sync_period").default("10s"), elsewhere("stdin")];
         let receivers = self.receivers(converter);
         let targets = match self.rules(converter) {
             Some(rules) => format!("{rules}.output"),
             None => concat(&self.targets),
         };
-        let mut source = Body::default();
+        let mut source = BlockBody::default();
         source.set("targets", targets);
         source.set("forward_to", receivers);
         if let Some(encoding) = self.node.get("encoding") {
@@ -252,7 +260,7 @@ impl JobConversion<'_> {
                 source.block("file_watch", watch);
             }
         }
-        let mut files = Body::default();
+        let mut files = BlockBody::default();
         files.set("enabled", "true");
         if let Some(config) = self.root.get("target_config") {
             files.append(converter.convert(MATCH, config));
@@ -274,7 +282,7 @@ impl JobConversion<'_> {
     /// Returns the receivers for the job's lines: its stages if it has any, or else the clients.
     fn receivers(&mut self, converter: &mut Converter) -> String {
         if self.body.ids().all(|id| !id.starts_with("loki.process.")) {
-            let mut process = Body::default();
+            let mut process = BlockBody::default();
             process.set("forward_to", list(&self.receivers));
             let limits = limits(converter, self.root);
             let stages = self.node.get("pipeline_stages");
@@ -295,7 +303,7 @@ impl JobConversion<'_> {
         let rules = self.node.get("relabel_configs");
         let rules = rules.filter(|rules| !rules.elements().is_empty());
         if self.rules.is_none() && (rules.is_some() || !self.presets.is_empty()) {
-            let mut relabel = Body::default();
+            let mut relabel = BlockBody::default();
             relabel.set("targets", concat(&self.targets));
             for preset in self.presets.drain(..) {
                 relabel.block("rule", preset);
@@ -311,8 +319,8 @@ impl JobConversion<'_> {
 }
 
 /// Returns a selector for the local node, because Promtail only discovers that node's pods.
-fn this_node() -> Body {
-    let mut selector = Body::default();
+fn this_node() -> BlockBody {
+    let mut selector = BlockBody::default();
     selector.set("role", quote("pod"));
     let field = r#""spec.nodeName=" + coalesce(sys.env("HOSTNAME"), constants.hostname)"#;
     selector.set("field", field);
@@ -320,8 +328,8 @@ fn this_node() -> Body {
 }
 
 /// Converts `limits_config` to stages that run first in each job.
-fn limits(converter: &mut Converter, root: &Node) -> Body {
-    const RATE: &[Field] = &[
+fn limits(converter: &mut Converter, root: &YamlNode) -> BlockBody {
+    const RATE: &[FieldMapping] = &[
         number("readline_rate")
             .named("rate")
             .required()
@@ -336,7 +344,7 @@ fn limits(converter: &mut Converter, root: &Node) -> Body {
         elsewhere("max_line_size"),
         elsewhere("max_line_size_truncate"),
     ];
-    let mut stages = Body::default();
+    let mut stages = BlockBody::default();
     let Some(limits) = root.get("limits_config") else {
         return stages;
     };
@@ -356,10 +364,10 @@ fn limits(converter: &mut Converter, root: &Node) -> Body {
         .filter(|entry| !entry.value.is_null());
     let size = size.and_then(|entry| converter.value(FieldKind::Bytes, entry));
     if let Some(size) = size.filter(|size| size != "\"0B\"") {
-        let mut body = Body::default();
+        let mut body = BlockBody::default();
         if is("max_line_size_truncate") {
             body.set("limit", size);
-            let mut truncate = Body::default();
+            let mut truncate = BlockBody::default();
             truncate.block("rule", body);
             stages.block("stage.truncate", truncate);
         } else {

@@ -1,14 +1,14 @@
 //! Converts Prometheus-style relabel rules.
 
 use crate::{
-    body::Body,
+    body::BlockBody,
     scalar::VariableSyntax,
-    table::{Converter, Field, custom, number, text, texts, word},
-    yaml::Node,
+    table::{Converter, FieldMapping, custom, number, text, texts, word},
+    yaml::YamlNode,
 };
 
 /// The keys of a rule.
-pub(crate) const RULE: &[Field] = &[
+pub(crate) const RULE: &[FieldMapping] = &[
     texts("source_labels"),
     text("separator").default(";"),
     text("regex").default("(.*)"),
@@ -21,7 +21,7 @@ pub(crate) const RULE: &[Field] = &[
 
 /// If the regular expression has named groups, `${name}` is a group reference rather than a
 /// variable.
-fn replacement(converter: &mut Converter, rule: &Node, body: &mut Body) {
+fn replacement(converter: &mut Converter, rule: &YamlNode, body: &mut BlockBody) {
     let text = rule.text_of("replacement");
     let named_groups =
         rule.text_of("regex").contains("(?P<") || rule.text_of("regex").contains("(?<");
@@ -36,7 +36,7 @@ fn replacement(converter: &mut Converter, rule: &Node, body: &mut Body) {
 }
 
 /// Converts a list of rules to `rule` blocks.
-pub(crate) fn rules(converter: &mut Converter, rules: &Node, body: &mut Body) {
+pub(crate) fn rules(converter: &mut Converter, rules: &YamlNode, body: &mut BlockBody) {
     for rule in rules.elements() {
         let rule = converter.convert(RULE, rule);
         body.block("rule", rule);

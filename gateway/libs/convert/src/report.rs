@@ -4,7 +4,7 @@ use std::fmt;
 
 /// The severity of a diagnostic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
+pub enum DiagnosticLevel {
     /// A setting was ignored without affecting the data.
     Info,
     /// The result behaves differently in operation.
@@ -15,7 +15,7 @@ pub enum Level {
     Critical,
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for DiagnosticLevel {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = match self {
             Self::Info => "Info",
@@ -31,7 +31,7 @@ impl fmt::Display for Level {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
     /// The severity.
-    pub level: Level,
+    pub level: DiagnosticLevel,
     /// The one-based source line, or `None` for the whole file.
     pub line: Option<usize>,
     /// The problem and how to fix it.
@@ -50,14 +50,14 @@ impl fmt::Display for Diagnostic {
 
 /// Collects diagnostics.
 #[derive(Debug, Default)]
-pub(crate) struct Report {
+pub(crate) struct ConversionReport {
     diagnostics: Vec<Diagnostic>,
 }
 
-impl Report {
+impl ConversionReport {
     pub(crate) fn add(
         &mut self,
-        level: Level,
+        level: DiagnosticLevel,
         line: impl Into<Option<usize>>,
         message: impl Into<String>,
     ) {
@@ -73,11 +73,11 @@ impl Report {
     }
 
     pub(crate) fn error(&mut self, line: usize, message: impl Into<String>) {
-        self.add(Level::Error, line, message);
+        self.add(DiagnosticLevel::Error, line, message);
     }
 
     pub(crate) fn warn(&mut self, line: usize, message: impl Into<String>) {
-        self.add(Level::Warning, line, message);
+        self.add(DiagnosticLevel::Warning, line, message);
     }
 
     /// Returns the number of errors.
@@ -85,7 +85,7 @@ impl Report {
         let errors = self
             .diagnostics
             .iter()
-            .filter(|diagnostic| diagnostic.level >= Level::Error);
+            .filter(|diagnostic| diagnostic.level >= DiagnosticLevel::Error);
         errors.count()
     }
 

@@ -7,15 +7,15 @@ use std::collections::HashMap;
 
 use crate::{
     Exists,
-    body::{self, Body, quote},
-    report::{Level, Report},
+    body::{self, BlockBody, quote},
+    report::{ConversionReport, DiagnosticLevel},
     scalar::{self, VariableSyntax},
-    yaml::{Content, Entry, Node},
+    yaml::{MapEntry, NodeContent, YamlNode},
 };
 
 /// A source key and its conversion.
 #[derive(Clone, Copy)]
-pub(crate) struct Field {
+pub(crate) struct FieldMapping {
     key: &'static str,
     /// The name of the argument or block, which defaults to the key.
     name: &'static str,
@@ -49,21 +49,21 @@ pub(crate) enum FieldKind {
     /// Any value, converted verbatim.
     Any,
     /// A map that becomes a block.
-    Block(&'static [Field]),
+    Block(&'static [FieldMapping]),
     /// A block that is emitted whenever its key is present, even with a null value.
-    Section(&'static [Field]),
+    Section(&'static [FieldMapping]),
     /// More keys of the same map, which are grouped into a block.
-    Within(&'static [Field]),
+    Within(&'static [FieldMapping]),
     /// A map converted verbatim: scalars become arguments and nested maps become blocks.
     Same,
     /// A list of maps, each of which becomes a block.
-    Blocks(&'static [Field]),
+    Blocks(&'static [FieldMapping]),
     /// A nested map whose fields are flattened into the enclosing block.
-    Group(&'static [Field]),
+    Group(&'static [FieldMapping]),
     /// More keys of the same map.
-    Also(&'static [Field]),
+    Also(&'static [FieldMapping]),
     /// A function that receives the whole map.
-    Custom(fn(&mut Converter, &Node, &mut Body)),
+    Custom(fn(&mut Converter, &YamlNode, &mut BlockBody)),
     /// A key that other code converts.
     Elsewhere,
     /// An unsupported key, with an alternative. Reported as an error.
@@ -77,8 +77,8 @@ pub(crate) enum FieldKind {
     Moved(&'static str),
 }
 
-const fn field(key: &'static str, kind: FieldKind) -> Field {
-    Field {
+const fn field(key: &'static str, kind: FieldKind) -> FieldMapping {
+    FieldMapping {
         key,
         name: key,
         kind,
@@ -89,7 +89,7 @@ const fn field(key: &'static str, kind: FieldKind) -> Field {
 
 macro_rules! fields {
     ($($name:ident $kind:ident)*) => {
-        $(pub(crate) const fn $name(key: &'static str) -> Field {
+        $(pub(crate) const fn $name(key: &'static str) -> FieldMapping {
             field(key, FieldKind::$kind)
         })*
     };
@@ -113,38 +113,38 @@ fields! {
     elsewhere Elsewhere
 }
 
-pub(crate) const fn block(key: &'static str, fields: &'static [Field]) -> Field {
+pub(crate) const fn block(key: &'static str, fields: &'static [FieldMapping]) -> FieldMapping {
     field(key, FieldKind::Block(fields))
 }
 
-pub(crate) const fn section(key: &'static str, fields: &'static [Field]) -> Field {
+pub(crate) const fn section(key: &'static str, fields: &'static [FieldMapping]) -> FieldMapping {
     field(key, FieldKind::Section(fields))
 }
 
-pub(crate) const fn within(block: &'static str, fields: &'static [Field]) -> Field {
+pub(crate) const fn within(block: &'static str, fields: &'static [FieldMapping]) -> FieldMapping {
     field("", FieldKind::Within(fields)).named(block)
 }
 
-pub(crate) const fn blocks(key: &'static str, fields: &'static [Field]) -> Field {
+pub(crate) const fn blocks(key: &'static str, fields: &'static [FieldMapping]) -> FieldMapping {
     field(key, FieldKind::Blocks(fields))
 }
 
-pub(crate) const fn group(key: &'static str, fields: &'static [Field]) -> Field {
+pub(crate) const fn group(key: &'static str, fields: &'static [FieldMapping]) -> FieldMapping {
     field(key, FieldKind::Group(fields))
 }
 
-pub(crate) const fn also(fields: &'static [Field]) -> Field {
+pub(crate) const fn also(fields: &'static [FieldMapping]) -> FieldMapping {
     field("", FieldKind::Also(fields))
 }
 
 pub(crate) const fn custom(
     key: &'static str,
-    convert: fn(&mut Converter, &Node, &mut Body),
-) -> Field {
+    convert: fn(&mut Converter, &YamlNode, &mut BlockBody),
+) -> FieldMapping {
     field(key, FieldKind::Custom(convert))
 }
 
-pub(crate) const fn unsupported(key: &'static str, alternative: &'static str) -> Field {
+pub(crate) const fn unsupported(key: &'static str, alternative: &'static str) -> FieldMapping {
     field(key, FieldKind::Unsupported(alternative))
 }
 
@@ -152,21 +152,21 @@ pub(crate) const fn by_hand(
     key: &'static str,
     component: &'static str,
     alternative: &'static str,
-) -> Field {
+) -> FieldMapping {
     field(key, FieldKind::ByHand(component, alternative))
 }
 
-pub(crate) const fn moved(key: &'static str, to: &'static str) -> Field {
+pub(crate) const fn moved(key: &'static str, to: &'static str) -> FieldMapping {
     field(key, FieldKind::Moved(to))
 }
 
-pub(crate) const fn ignored(key: &'static str, why: &'static str) -> Field {
+pub(crate) const fn ignored(key: &'static str, why: &'static str) -> FieldMapping {
     field(key, FieldKind::Ignored(why))
 }
 
 // === impl Field ===
 
-impl Field {
+impl FieldMapping {
     pub(crate) const fn key(&self) -> &'static str {
         self.key
     }
@@ -197,7 +197,7 @@ impl Field {
 
 /// The state of a conversion.
 pub(crate) struct Converter {
-    pub(crate) report: Report,
+    pub(crate) report: ConversionReport,
     pub(crate) variables: VariableSyntax,
     /// Expressions for the objects that the source refers to by name.
     pub(crate) references: HashMap<String, String>,
@@ -210,7 +210,7 @@ pub(crate) struct Converter {
 impl Converter {
     pub(crate) fn new(variables: VariableSyntax, exists: Exists) -> Self {
         Self {
-            report: Report::default(),
+            report: ConversionReport::default(),
             variables,
             references: HashMap::new(),
             exists,
@@ -218,7 +218,7 @@ impl Converter {
     }
 
     /// Whether a component is available. If not, reports an error with an alternative.
-    pub(crate) fn has(&mut self, component: &str, entry: &Entry, alternative: &str) -> bool {
+    pub(crate) fn has(&mut self, component: &str, entry: &MapEntry, alternative: &str) -> bool {
         let there = (self.exists)(component);
         if !there {
             let key = &entry.key;
@@ -232,7 +232,7 @@ impl Converter {
 
     /// Returns a value that determines the structure of the result. It is an error if it is a
     /// variable, whose value is not known during conversion.
-    pub(crate) fn constant<'a>(&mut self, map: &'a Node, key: &str) -> &'a str {
+    pub(crate) fn constant<'a>(&mut self, map: &'a YamlNode, key: &str) -> &'a str {
         let text = map.text_of(key);
         if let Some(value) = map.get(key).filter(|_| self.variables.are_in(text)) {
             let message = format!(
@@ -245,7 +245,7 @@ impl Converter {
     }
 
     /// Reports an error if `key` is set to anything but `value`, the only one that is supported.
-    pub(crate) fn require(&mut self, map: &Node, key: &str, value: &str, alternative: &str) {
+    pub(crate) fn require(&mut self, map: &YamlNode, key: &str, value: &str, alternative: &str) {
         if let Some(other) = map.get(key).filter(|it| it.text() != Some(value)) {
             let message = format!("`{key}` is converted only if it is `{value}`: {alternative}");
             self.report.error(other.line, message);
@@ -253,9 +253,9 @@ impl Converter {
     }
 
     /// Converts a map with a field table and reports unknown keys.
-    pub(crate) fn convert(&mut self, fields: &[Field], map: &Node) -> Body {
-        let mut body = Body::default();
-        if !matches!(map.content, Content::Map(_)) && !map.is_null() {
+    pub(crate) fn convert(&mut self, fields: &[FieldMapping], map: &YamlNode) -> BlockBody {
+        let mut body = BlockBody::default();
+        if !matches!(map.content, NodeContent::Map(_)) && !map.is_null() {
             self.report.error(map.line, "expected a map");
             return body;
         }
@@ -265,13 +265,13 @@ impl Converter {
     }
 
     /// Converts the keys in a field table and ignores the rest of the map.
-    pub(crate) fn part(&mut self, fields: &[Field], map: &Node) -> Body {
-        let mut body = Body::default();
+    pub(crate) fn part(&mut self, fields: &[FieldMapping], map: &YamlNode) -> BlockBody {
+        let mut body = BlockBody::default();
         self.fields(fields, map, &mut body);
         body
     }
 
-    fn fields(&mut self, fields: &[Field], map: &Node, body: &mut Body) {
+    fn fields(&mut self, fields: &[FieldMapping], map: &YamlNode, body: &mut BlockBody) {
         for field in fields {
             match field.kind {
                 FieldKind::Also(more) => {
@@ -285,7 +285,7 @@ impl Converter {
                 }
                 _ => {}
             }
-            let counts = |entry: &&Entry| match field.kind {
+            let counts = |entry: &&MapEntry| match field.kind {
                 FieldKind::Section(_) => true,
                 _ => !entry.value.is_null(),
             };
@@ -306,7 +306,7 @@ impl Converter {
     }
 
     /// Reports the keys that no field covers.
-    fn unknown(&mut self, fields: &[Field], map: &Node) {
+    fn unknown(&mut self, fields: &[FieldMapping], map: &YamlNode) {
         let mut known = Vec::new();
         keys(fields, &mut known);
         for entry in map.entries() {
@@ -318,7 +318,13 @@ impl Converter {
         }
     }
 
-    fn entry(&mut self, field: &Field, entry: &Entry, map: &Node, body: &mut Body) {
+    fn entry(
+        &mut self,
+        field: &FieldMapping,
+        entry: &MapEntry,
+        map: &YamlNode,
+        body: &mut BlockBody,
+    ) {
         let value = &entry.value;
         match field.kind {
             FieldKind::Block(fields) | FieldKind::Section(fields) => {
@@ -359,7 +365,7 @@ impl Converter {
             }
             FieldKind::Ignored(why) => {
                 let message = format!("`{}` is ignored: {why}", entry.key);
-                self.report.add(Level::Info, entry.line, message);
+                self.report.add(DiagnosticLevel::Info, entry.line, message);
             }
             FieldKind::Moved(to) => {
                 let message = format!("`{}` is ignored: {to}", entry.key);
@@ -394,11 +400,11 @@ impl Converter {
         }
     }
 
-    fn same(&self, map: &Node) -> Body {
-        let mut body = Body::default();
+    fn same(&self, map: &YamlNode) -> BlockBody {
+        let mut body = BlockBody::default();
         for entry in map.entries() {
             match entry.value.content {
-                Content::Map(_) => body.block(&entry.key, self.same(&entry.value)),
+                NodeContent::Map(_) => body.block(&entry.key, self.same(&entry.value)),
                 _ => body.set(&entry.key, self.any(&entry.value)),
             }
         }
@@ -406,7 +412,7 @@ impl Converter {
     }
 
     /// Returns the expression for a field's default, which is omitted from the result.
-    fn default(&self, field: &Field) -> Option<String> {
+    fn default(&self, field: &FieldMapping) -> Option<String> {
         let nothing = match field.kind {
             FieldKind::Bool => "false",
             FieldKind::Text | FieldKind::Word => "",
@@ -420,7 +426,7 @@ impl Converter {
     }
 
     /// Converts a scalar to an expression, or reports a type error.
-    pub(crate) fn value(&mut self, kind: FieldKind, entry: &Entry) -> Option<String> {
+    pub(crate) fn value(&mut self, kind: FieldKind, entry: &MapEntry) -> Option<String> {
         let expression = entry
             .value
             .text()
@@ -449,7 +455,7 @@ impl Converter {
     }
 
     /// Converts a list or map of strings.
-    pub(crate) fn collection(&mut self, kind: FieldKind, value: &Node) -> String {
+    pub(crate) fn collection(&mut self, kind: FieldKind, value: &YamlNode) -> String {
         match (kind, &value.content) {
             (FieldKind::Texts, _) => {
                 let texts: Vec<_> = value
@@ -459,7 +465,7 @@ impl Converter {
                     .collect();
                 body::list(&texts)
             }
-            (FieldKind::TextsMap, Content::Map(entries)) => {
+            (FieldKind::TextsMap, NodeContent::Map(entries)) => {
                 let lists = entries.iter().map(|entry| {
                     (
                         entry.key.clone(),
@@ -468,7 +474,7 @@ impl Converter {
                 });
                 sorted_object(lists.collect())
             }
-            (_, Content::Map(entries)) => {
+            (_, NodeContent::Map(entries)) => {
                 let texts = entries
                     .iter()
                     .map(|entry| (entry.key.clone(), self.text(&entry.value)));
@@ -483,7 +489,10 @@ impl Converter {
 
     /// Converts OTTL statements to a list with one per line. They are raw strings where possible,
     /// because they are full of quotes and backslashes.
-    pub(crate) fn ottl<'a>(&mut self, statements: impl IntoIterator<Item = &'a Node>) -> String {
+    pub(crate) fn ottl<'a>(
+        &mut self,
+        statements: impl IntoIterator<Item = &'a YamlNode>,
+    ) -> String {
         let mut list = String::from("[\n");
         for statement in statements {
             let (expression, text) = (self.text(statement), statement.text().unwrap_or_default());
@@ -498,18 +507,18 @@ impl Converter {
     }
 
     /// Converts any scalar to a string expression. Null becomes an empty string.
-    pub(crate) fn text(&mut self, value: &Node) -> String {
-        if !matches!(value.content, Content::Scalar { .. }) {
+    pub(crate) fn text(&mut self, value: &YamlNode) -> String {
+        if !matches!(value.content, NodeContent::Scalar { .. }) {
             self.report.error(value.line, "expected a string");
         }
         self.variables.expression(value.text().unwrap_or_default())
     }
 
     /// Converts a value of any type.
-    pub(crate) fn any(&self, value: &Node) -> String {
+    pub(crate) fn any(&self, value: &YamlNode) -> String {
         match &value.content {
             _ if value.is_null() => "null".to_owned(),
-            Content::Scalar { text, plain } => {
+            NodeContent::Scalar { text, plain } => {
                 let typed = || match text.as_str() {
                     "true" | "false" => Some(text.clone()),
                     text => scalar::number(text),
@@ -517,11 +526,11 @@ impl Converter {
                 let typed = if *plain { typed() } else { None };
                 typed.unwrap_or_else(|| self.variables.expression(text))
             }
-            Content::List(elements) => {
+            NodeContent::List(elements) => {
                 let elements: Vec<_> = elements.iter().map(|element| self.any(element)).collect();
                 body::list(&elements)
             }
-            Content::Map(entries) => {
+            NodeContent::Map(entries) => {
                 let fields = entries
                     .iter()
                     .map(|entry| (entry.key.clone(), self.any(&entry.value)));
@@ -540,7 +549,7 @@ pub(crate) fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str
     }
 }
 
-fn keys(fields: &[Field], known: &mut Vec<&'static str>) {
+fn keys(fields: &[FieldMapping], known: &mut Vec<&'static str>) {
     for field in fields {
         match field.kind {
             FieldKind::Also(more) | FieldKind::Within(more) => keys(more, known),

@@ -1,6 +1,6 @@
 //! Converts strftime timestamp formats to Go layouts.
 
-use crate::body::{Body, list, quote};
+use crate::body::{BlockBody, list, quote};
 
 /// Maps strftime directives to Go layout elements.
 const LAYOUT: &[(&str, &str)] = &[
@@ -42,11 +42,11 @@ const ZONES: [&str; 2] = ["Z07:00", "-0700"];
 
 /// Adds a stage that sets the timestamp from an extracted value. Returns `false` if the format is
 /// unsupported.
-pub(crate) fn stage(source: &str, format: &str, stages: &mut Body) -> bool {
+pub(crate) fn stage(source: &str, format: &str, stages: &mut BlockBody) -> bool {
     let Some((first, others)) = layouts(format) else {
         return false;
     };
-    let mut stage = Body::default();
+    let mut stage = BlockBody::default();
     stage.set("source", quote(source));
     stage.set("format", quote(&first));
     if !others.is_empty() {

@@ -5,12 +5,12 @@ use ::toml::{
     de::{DeTable, DeValue},
 };
 
-use crate::yaml::{Content, Entry, Node, SyntaxError};
+use crate::yaml::{MapEntry, NodeContent, SyntaxError, YamlNode};
 
 /// Parses a document.
-pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
+pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let lines = Lines(text);
+    let lines = LineIndex(text);
     match DeTable::parse(text) {
         Ok(table) => Ok(lines.table(table.get_ref(), 1)),
         Err(error) => {
@@ -37,20 +37,20 @@ pub(crate) fn is(text: &str) -> bool {
     }
 }
 
-struct Lines<'a>(&'a str);
+struct LineIndex<'a>(&'a str);
 
 // === impl Lines ===
 
-impl Lines<'_> {
+impl LineIndex<'_> {
     /// Returns the one-based line of a byte offset.
     fn at(&self, byte: usize) -> usize {
         let before = &self.0.as_bytes()[..byte.min(self.0.len())];
         1 + before.iter().filter(|byte| **byte == b'\n').count()
     }
 
-    fn value(&self, value: &Spanned<DeValue<'_>>) -> Node {
+    fn value(&self, value: &Spanned<DeValue<'_>>) -> YamlNode {
         let line = self.at(value.span().start);
-        let scalar = |text: String, plain| Content::Scalar { text, plain };
+        let scalar = |text: String, plain| NodeContent::Scalar { text, plain };
         let content = match value.get_ref() {
             DeValue::String(text) => scalar(text.to_string(), false),
             DeValue::Integer(number) => scalar(number.to_string(), true),
@@ -58,24 +58,24 @@ impl Lines<'_> {
             DeValue::Boolean(is) => scalar(is.to_string(), true),
             DeValue::Datetime(time) => scalar(time.to_string(), true),
             DeValue::Array(values) => {
-                Content::List(values.iter().map(|value| self.value(value)).collect())
+                NodeContent::List(values.iter().map(|value| self.value(value)).collect())
             }
             DeValue::Table(table) => return self.table(table, line),
         };
-        Node { line, content }
+        YamlNode { line, content }
     }
 
     /// Converts a table, keeping the keys in source order.
-    fn table(&self, table: &DeTable<'_>, line: usize) -> Node {
+    fn table(&self, table: &DeTable<'_>, line: usize) -> YamlNode {
         let mut entries: Vec<_> = table.iter().collect();
         entries.sort_by_key(|(key, _)| key.span().start);
-        let entries = entries.into_iter().map(|(key, value)| Entry {
+        let entries = entries.into_iter().map(|(key, value)| MapEntry {
             key: key.get_ref().to_string(),
             line: self.at(key.span().start),
             value: self.value(value),
         });
-        let content = Content::Map(entries.collect());
-        Node { line, content }
+        let content = NodeContent::Map(entries.collect());
+        YamlNode { line, content }
     }
 }
 

@@ -15,16 +15,16 @@ use std::collections::BTreeSet;
 
 use crate::{
     Exists,
-    body::{Block, Body, label},
+    body::{BlockBody, GeneratedBlock, label},
     events,
-    report::Level,
+    report::DiagnosticLevel,
     scalar::VariableSyntax,
-    table::{Converter, Field, elsewhere, ignored, unsupported},
-    wiring::{Consumer, DataModel, PipelineWiring},
-    yaml::{Entry, Node},
+    table::{Converter, FieldMapping, elsewhere, ignored, unsupported},
+    wiring::{DataConsumer, DataModel, PipelineWiring},
+    yaml::{MapEntry, YamlNode},
 };
 
-const FILE: &[Field] = &[
+const FILE: &[FieldMapping] = &[
     elsewhere("sources"),
     elsewhere("transforms"),
     elsewhere("sinks"),
@@ -54,24 +54,24 @@ const QUEUED_IN_WAL: &str = "accepted data is queued in the WAL until it is deli
 /// One output of a source or transform.
 #[derive(Clone, Copy)]
 struct ComponentOutput<'a> {
-    entry: &'a Entry,
+    entry: &'a MapEntry,
     output: &'a str,
 }
 
 struct VectorTopology<'a> {
-    sources: &'a [Entry],
-    transforms: &'a [Entry],
-    sinks: &'a [Entry],
+    sources: &'a [MapEntry],
+    transforms: &'a [MapEntry],
+    sinks: &'a [MapEntry],
     /// The paths of the fields that are used anywhere.
     read: BTreeSet<String>,
     wiring: PipelineWiring,
 }
 
 /// Converts a configuration.
-pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
+pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::Vector, exists);
     converter.convert(FILE, root);
-    let part = |key| root.get(key).map(Node::entries).unwrap_or_default();
+    let part = |key| root.get(key).map(YamlNode::entries).unwrap_or_default();
     let mut vector = VectorTopology {
         sources: part("sources"),
         transforms: part("transforms"),
@@ -91,7 +91,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     for sink in vector.sinks {
         sinks::convert(&mut vector, &mut converter, sink);
     }
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     vector.wiring.append_to(&mut converter, &mut body);
     (converter, body)
 }
@@ -137,14 +137,16 @@ impl<'a> VectorTopology<'a> {
     fn check(&self, converter: &mut Converter) {
         for entry in self.transforms.iter().chain(self.sinks) {
             let inputs = entry.value.get("inputs");
-            for input in inputs.map(Node::elements).unwrap_or_default() {
+            for input in inputs.map(YamlNode::elements).unwrap_or_default() {
                 let text = input.text().unwrap_or_default();
                 if self.origins(text).is_empty() {
                     let message = format!(
                         "`{}` has an input that is not defined in this file",
                         entry.key
                     );
-                    converter.report.add(Level::Critical, input.line, message);
+                    converter
+                        .report
+                        .add(DiagnosticLevel::Critical, input.line, message);
                 }
             }
         }
@@ -202,7 +204,7 @@ impl<'a> VectorTopology<'a> {
     fn origins(&self, input: &'a str) -> Vec<ComponentOutput<'a>> {
         let all = || self.sources.iter().chain(self.transforms);
         if let Some((prefix, suffix)) = input.split_once('*') {
-            let fits = |entry: &&Entry| {
+            let fits = |entry: &&MapEntry| {
                 entry.key.len() + 1 >= input.len()
                     && entry.key.starts_with(prefix)
                     && entry.key.ends_with(suffix)
@@ -224,10 +226,10 @@ impl<'a> VectorTopology<'a> {
 
     /// Returns the data model that a transform receives, by following its first input back to a
     /// source.
-    fn input_form(&self, mut entry: &'a Entry) -> DataModel {
+    fn input_form(&self, mut entry: &'a MapEntry) -> DataModel {
         // The loop is bounded because the file may contain cycles.
         for _ in 0..=self.transforms.len() {
-            let inputs = entry.value.get("inputs").map(Node::elements);
+            let inputs = entry.value.get("inputs").map(YamlNode::elements);
             let first = inputs.and_then(|inputs| inputs.first()?.text());
             let origins = first.map(|input| self.origins(input)).unwrap_or_default();
             let Some(origin) = origins.first() else {
@@ -247,19 +249,19 @@ impl<'a> VectorTopology<'a> {
     }
 
     /// Returns the type of a component's upstream sources, if they all have the same one.
-    fn kind_of_sources(&self, part: &'a Entry) -> Option<&'a str> {
+    fn kind_of_sources(&self, part: &'a MapEntry) -> Option<&'a str> {
         let mut kinds = self.source_kinds(part);
         kinds.pop_first().filter(|_| kinds.is_empty())
     }
 
     /// Returns the types of a component's upstream sources.
-    fn source_kinds(&self, part: &'a Entry) -> BTreeSet<&'a str> {
+    fn source_kinds(&self, part: &'a MapEntry) -> BTreeSet<&'a str> {
         let (mut parts, mut kinds) = (vec![part], BTreeSet::new());
         let mut next = 0;
         while let Some(part) = parts.get(next).copied() {
             next += 1;
-            let inputs = part.value.get("inputs").map(Node::elements);
-            let inputs = inputs.unwrap_or_default().iter().filter_map(Node::text);
+            let inputs = part.value.get("inputs").map(YamlNode::elements);
+            let inputs = inputs.unwrap_or_default().iter().filter_map(YamlNode::text);
             for origin in inputs.flat_map(|input| self.origins(input)) {
                 let entry = origin.entry;
                 if self.sources.iter().any(|source| source.key == entry.key) {
@@ -278,7 +280,7 @@ impl<'a> VectorTopology<'a> {
             .sinks
             .iter()
             .filter_map(|sink| sink.value.get("labels"));
-        labels.flat_map(Node::entries).filter_map(|entry| {
+        labels.flat_map(YamlNode::entries).filter_map(|entry| {
             let is_all = template(entry.value.text().unwrap_or_default())
                 == [(true, sinks::POD_LABELS.to_owned())];
             entry.key.strip_suffix('*').filter(|_| is_all)
@@ -286,21 +288,21 @@ impl<'a> VectorTopology<'a> {
     }
 
     /// Whether a sink receives only Vector's internal metrics.
-    fn exposes_own_metrics(&self, sink: &'a Entry) -> bool {
-        let inputs = sink.value.get("inputs").map(Node::elements);
-        let inputs = inputs.unwrap_or_default().iter().filter_map(Node::text);
+    fn exposes_own_metrics(&self, sink: &'a MapEntry) -> bool {
+        let inputs = sink.value.get("inputs").map(YamlNode::elements);
+        let inputs = inputs.unwrap_or_default().iter().filter_map(YamlNode::text);
         let mut origins = inputs.flat_map(|input| self.origins(input));
         origins.all(|origin| origin.entry.value.text_of("type") == "internal_metrics")
     }
 
     /// Returns the consumers of an output. Unconverted transforms are skipped.
-    fn consumers(&self, name: &str, output: &str, form: DataModel) -> Vec<Consumer> {
+    fn consumers(&self, name: &str, output: &str, form: DataModel) -> Vec<DataConsumer> {
         let mut found = Vec::new();
         let mut passed = vec![(name, output)];
         let mut next = 0;
         while let Some((name, output)) = passed.get(next).copied() {
             next += 1;
-            let takes = |&entry: &&'a Entry| self.takes(entry, name, output);
+            let takes = |&entry: &&'a MapEntry| self.takes(entry, name, output);
             for transform in self.transforms.iter().filter(takes) {
                 match transforms::consumers(transform, form) {
                     Some(consumers) => found.extend(consumers),
@@ -315,8 +317,8 @@ impl<'a> VectorTopology<'a> {
     }
 
     /// Whether a transform or sink lists this output as an input.
-    fn takes(&self, entry: &'a Entry, name: &str, output: &str) -> bool {
-        let inputs = entry.value.get("inputs").map(Node::elements);
+    fn takes(&self, entry: &'a MapEntry, name: &str, output: &str) -> bool {
+        let inputs = entry.value.get("inputs").map(YamlNode::elements);
         inputs.unwrap_or_default().iter().any(|input| {
             let origins = self.origins(input.text().unwrap_or_default());
             origins.iter().any(|origin| {
@@ -333,6 +335,6 @@ impl<'a> VectorTopology<'a> {
     }
 }
 
-fn block(component: &str, name: &str, body: Body) -> Block {
-    Block::new(component, &label(name), body)
+fn block(component: &str, name: &str, body: BlockBody) -> GeneratedBlock {
+    GeneratedBlock::new(component, &label(name), body)
 }

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use crate::{
-    body::{Block, Body, list, quote},
-    report::Level,
+    body::{BlockBody, GeneratedBlock, list, quote},
+    report::DiagnosticLevel,
     table::Converter,
 };
 
@@ -23,7 +23,7 @@ pub(crate) enum DataModel {
 
 /// A component that receives data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Consumer {
+pub(crate) struct DataConsumer {
     pub(crate) form: DataModel,
     /// The expression for its receiver.
     pub(crate) receiver: String,
@@ -34,12 +34,12 @@ pub(crate) struct Consumer {
 /// The generated components, in pipeline order.
 #[derive(Default)]
 pub(crate) struct PipelineWiring {
-    pub(crate) sources: Vec<Block>,
-    pub(crate) transforms: Vec<Block>,
-    between: Vec<Block>,
+    pub(crate) sources: Vec<GeneratedBlock>,
+    pub(crate) transforms: Vec<GeneratedBlock>,
+    between: Vec<GeneratedBlock>,
     /// The receivers that other components refer to.
     reached: Vec<String>,
-    pub(crate) sinks: Vec<Block>,
+    pub(crate) sinks: Vec<GeneratedBlock>,
 }
 
 // === impl Form ===
@@ -60,7 +60,7 @@ impl DataModel {
 
 // === impl Taker ===
 
-impl Consumer {
+impl DataConsumer {
     /// Refers to a component's `receiver` or `input` export.
     pub(crate) fn new(form: DataModel, component: &str, label: &str) -> Self {
         let port = if form.is_otlp() { "input" } else { "receiver" };
@@ -76,7 +76,7 @@ impl Consumer {
 
 impl PipelineWiring {
     /// Returns the receiver expressions for these consumers, adding bridge components where needed.
-    pub(crate) fn reach(&mut self, form: DataModel, consumers: &[Consumer]) -> Vec<String> {
+    pub(crate) fn reach(&mut self, form: DataModel, consumers: &[DataConsumer]) -> Vec<String> {
         let mut receivers: Vec<String> = Vec::new();
         for consumer in consumers {
             if let Some(receiver) = self.one(form, consumer)
@@ -90,7 +90,7 @@ impl PipelineWiring {
     }
 
     /// Returns `None` if the consumer does not accept this signal.
-    fn one(&mut self, form: DataModel, consumer: &Consumer) -> Option<String> {
+    fn one(&mut self, form: DataModel, consumer: &DataConsumer) -> Option<String> {
         if form.describe() != consumer.form.describe() {
             return None;
         }
@@ -102,20 +102,20 @@ impl PipelineWiring {
             _ => return Some(consumer.receiver.clone()),
         };
         let receiver = list(std::slice::from_ref(&consumer.receiver));
-        let mut body = Body::default();
+        let mut body = BlockBody::default();
         match consumer.form {
             DataModel::Signal(signal) => {
-                let mut output = Body::default();
+                let mut output = BlockBody::default();
                 output.set(signal, receiver);
                 body.block("output", output);
             }
             _ => body.set("forward_to", receiver),
         }
-        let block = Block::new(component, &consumer.label, body);
+        let block = GeneratedBlock::new(component, &consumer.label, body);
         if self.between.iter().all(|other| !other.is(&block)) {
             self.between.push(block);
         }
-        Some(Consumer::new(form, component, &consumer.label).receiver)
+        Some(DataConsumer::new(form, component, &consumer.label).receiver)
     }
 
     /// Whether any component forwards to this receiver.
@@ -124,15 +124,15 @@ impl PipelineWiring {
     }
 
     /// Adds a sink unless it already exists.
-    pub(crate) fn sink(&mut self, block: Block) {
+    pub(crate) fn sink(&mut self, block: GeneratedBlock) {
         if self.sinks.iter().all(|other| !other.is(&block)) {
             self.sinks.push(block);
         }
     }
 
     /// Appends all components, and reports the bridges that change the format of log lines.
-    pub(crate) fn append_to(self, converter: &mut Converter, body: &mut Body) {
-        let mut bridges = Body::default();
+    pub(crate) fn append_to(self, converter: &mut Converter, body: &mut BlockBody) {
+        let mut bridges = BlockBody::default();
         self.between
             .iter()
             .for_each(|block| bridges.push(block.clone()));
@@ -143,7 +143,7 @@ impl PipelineWiring {
             let message = format!(
                 "`{id}` encodes each OTLP log record as a JSON line with its own layout and labels, which differ from the original's; check the stages after it"
             );
-            converter.report.add(Level::Error, None, message);
+            converter.report.add(DiagnosticLevel::Error, None, message);
         }
         let parts = [self.sources, self.transforms, self.between, self.sinks];
         parts
@@ -161,9 +161,9 @@ pub(crate) fn address(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Sets the scrape interval and a timeout that does not exceed it.
-pub(crate) fn interval(interval: Duration, timeout: Option<Duration>, body: &mut Body) {
+pub(crate) fn interval(interval: Duration, timeout: Option<Duration>, body: &mut BlockBody) {
     const USUAL: Duration = Duration::from_secs(10);
-    let set = |body: &mut Body, name: &str, time: Duration| {
+    let set = |body: &mut BlockBody, name: &str, time: Duration| {
         body.set(name, quote(&syntax::format_duration(time)));
     };
     set(body, "scrape_interval", interval);

@@ -14,29 +14,29 @@ const NODES_MAX: usize = 1_000_000;
 
 /// A value.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Node {
+pub(crate) struct YamlNode {
     /// The one-based line number.
     pub(crate) line: usize,
-    pub(crate) content: Content,
+    pub(crate) content: NodeContent,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Content {
+pub(crate) enum NodeContent {
     Scalar {
         text: String,
         /// Whether the scalar is unquoted, so that it may be a number or boolean.
         plain: bool,
     },
-    List(Vec<Node>),
-    Map(Vec<Entry>),
+    List(Vec<YamlNode>),
+    Map(Vec<MapEntry>),
 }
 
 /// A key and its value.
 #[derive(Clone, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct MapEntry {
     pub(crate) key: String,
     pub(crate) line: usize,
-    pub(crate) value: Node,
+    pub(crate) value: YamlNode,
 }
 
 /// The source file cannot be parsed.
@@ -58,8 +58,8 @@ impl SyntaxError {
 }
 
 /// Parses the first document. Empty input is an empty map.
-pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
-    let mut composer = Composer {
+pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
+    let mut composer = YamlComposer {
         parser: Parser::new_from_str(text.strip_prefix('\u{feff}').unwrap_or(text)),
         anchors: HashMap::new(),
         nodes: 0,
@@ -67,14 +67,14 @@ pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
     // Skip the stream start and document start events.
     composer.next()?;
     if matches!(composer.next()?.0, Event::StreamEnd) {
-        return Ok(Node::empty(1));
+        return Ok(YamlNode::empty(1));
     }
     let first = composer.next()?;
     let node = composer.node(first, 0)?;
     // Report a syntax error that directly follows the document.
     composer.next()?;
     if node.is_null() {
-        Ok(Node::empty(node.line))
+        Ok(YamlNode::empty(node.line))
     } else {
         Ok(node)
     }
@@ -90,7 +90,7 @@ const MASKS: [(char, char); 4] = [
 
 /// Like [`read`], for a program that substitutes `${NAME}` before parsing. A variable may then
 /// appear unquoted where its braces are not valid YAML, as in `[${NAME}]`.
-pub(crate) fn read_with_variables(text: &str) -> Result<Node, SyntaxError> {
+pub(crate) fn read_with_variables(text: &str) -> Result<YamlNode, SyntaxError> {
     let (mut masked, mut rest) = (String::new(), text);
     while let Some(start) = rest.find("${") {
         let (before, variable) = rest.split_at(start);
@@ -113,7 +113,7 @@ pub(crate) fn read_with_variables(text: &str) -> Result<Node, SyntaxError> {
     Ok(root)
 }
 
-fn unmask(node: &mut Node) {
+fn unmask(node: &mut YamlNode) {
     let restore = |text: &mut String| {
         let original = |it| {
             MASKS
@@ -124,9 +124,9 @@ fn unmask(node: &mut Node) {
         *text = text.chars().map(original).collect();
     };
     match &mut node.content {
-        Content::Scalar { text, .. } => restore(text),
-        Content::List(elements) => elements.iter_mut().for_each(unmask),
-        Content::Map(entries) => {
+        NodeContent::Scalar { text, .. } => restore(text),
+        NodeContent::List(elements) => elements.iter_mut().for_each(unmask),
+        NodeContent::Map(entries) => {
             for entry in entries {
                 restore(&mut entry.key);
                 unmask(&mut entry.value);
@@ -136,21 +136,21 @@ fn unmask(node: &mut Node) {
 }
 
 /// Serialises a node as a YAML document.
-pub(crate) fn write(node: &Node) -> String {
+pub(crate) fn write(node: &YamlNode) -> String {
     let mut text = String::new();
     write_at(node, 0, &mut text);
     text
 }
 
 /// Writes a value after its key. Maps and lists start on the next line.
-fn write_at(node: &Node, depth: usize, out: &mut String) {
+fn write_at(node: &YamlNode, depth: usize, out: &mut String) {
     let begin = |out: &mut String| {
         if !out.is_empty() {
             out.push('\n');
         }
     };
     match &node.content {
-        Content::Map(entries) if !entries.is_empty() => {
+        NodeContent::Map(entries) if !entries.is_empty() => {
             begin(out);
             for entry in entries {
                 out.push_str(&"  ".repeat(depth));
@@ -159,7 +159,7 @@ fn write_at(node: &Node, depth: usize, out: &mut String) {
                 write_at(&entry.value, depth + 1, out);
             }
         }
-        Content::List(elements) if !elements.is_empty() => {
+        NodeContent::List(elements) if !elements.is_empty() => {
             begin(out);
             for element in elements {
                 out.push_str(&"  ".repeat(depth));
@@ -167,9 +167,9 @@ fn write_at(node: &Node, depth: usize, out: &mut String) {
                 write_at(element, depth + 1, out);
             }
         }
-        Content::Map(_) => out.push_str(" {}\n"),
-        Content::List(_) => out.push_str(" []\n"),
-        Content::Scalar { text, plain } => {
+        NodeContent::Map(_) => out.push_str(" {}\n"),
+        NodeContent::List(_) => out.push_str(" []\n"),
+        NodeContent::Scalar { text, plain } => {
             out.extend([" ", &write_scalar(text, *plain), "\n"]);
         }
     }
@@ -195,16 +195,16 @@ fn write_scalar(text: &str, plain: bool) -> String {
     }
 }
 
-struct Composer<'a> {
+struct YamlComposer<'a> {
     parser: Parser<'a, StrInput<'a>>,
     /// Anchored nodes by the parser's anchor ID.
-    anchors: HashMap<usize, Node>,
+    anchors: HashMap<usize, YamlNode>,
     nodes: usize,
 }
 
 // === impl Composer ===
 
-impl<'a> Composer<'a> {
+impl<'a> YamlComposer<'a> {
     fn next(&mut self) -> Result<(Event<'a>, usize), SyntaxError> {
         match self.parser.next_event() {
             Some(Ok((event, span))) => Ok((event, span.start.line())),
@@ -220,7 +220,7 @@ impl<'a> Composer<'a> {
         &mut self,
         (event, line): (Event<'a>, usize),
         depth: usize,
-    ) -> Result<Node, SyntaxError> {
+    ) -> Result<YamlNode, SyntaxError> {
         if depth > NESTING_MAX {
             let reason = format!("nested too deeply (limit: {NESTING_MAX} levels)");
             return Err(SyntaxError::new(line, reason));
@@ -236,13 +236,13 @@ impl<'a> Composer<'a> {
             Event::Scalar(text, style, anchor, _) => {
                 let plain = style == ScalarStyle::Plain;
                 let text = text.into_owned();
-                (anchor, Content::Scalar { text, plain })
+                (anchor, NodeContent::Scalar { text, plain })
             }
             Event::SequenceStart(anchor, _) => (anchor, self.list(depth + 1)?),
             Event::MappingStart(anchor, _) => (anchor, self.map(depth + 1)?),
             _ => return Err(SyntaxError::new(line, "expected a value")),
         };
-        let node = Node { line, content };
+        let node = YamlNode { line, content };
         if anchor > 0 {
             self.anchors.insert(anchor, node.clone());
         }
@@ -261,19 +261,19 @@ impl<'a> Composer<'a> {
         }
     }
 
-    fn list(&mut self, depth: usize) -> Result<Content, SyntaxError> {
+    fn list(&mut self, depth: usize) -> Result<NodeContent, SyntaxError> {
         let mut elements = Vec::new();
         loop {
             let event = self.next()?;
             if matches!(event.0, Event::SequenceEnd) {
-                return Ok(Content::List(elements));
+                return Ok(NodeContent::List(elements));
             }
             elements.push(self.node(event, depth)?);
         }
     }
 
-    fn map(&mut self, depth: usize) -> Result<Content, SyntaxError> {
-        let mut entries: Vec<Entry> = Vec::new();
+    fn map(&mut self, depth: usize) -> Result<NodeContent, SyntaxError> {
+        let mut entries: Vec<MapEntry> = Vec::new();
         let mut merged = Vec::new();
         loop {
             let event = self.next()?;
@@ -282,7 +282,7 @@ impl<'a> Composer<'a> {
             }
             let line = event.1;
             let key = self.node(event, depth)?;
-            let Content::Scalar { text: key, plain } = key.content else {
+            let NodeContent::Scalar { text: key, plain } = key.content else {
                 return Err(SyntaxError::new(line, "a key must be a string"));
             };
             let value = self.next()?;
@@ -296,20 +296,20 @@ impl<'a> Composer<'a> {
                 );
                 return Err(SyntaxError::new(line, reason));
             } else {
-                entries.push(Entry { key, line, value });
+                entries.push(MapEntry { key, line, value });
             }
         }
         for map in merged {
             merge(map, &mut entries)?;
         }
-        Ok(Content::Map(entries))
+        Ok(NodeContent::Map(entries))
     }
 }
 
 /// Merges a map or a list of maps, without overwriting existing keys.
-fn merge(from: Node, entries: &mut Vec<Entry>) -> Result<(), SyntaxError> {
+fn merge(from: YamlNode, entries: &mut Vec<MapEntry>) -> Result<(), SyntaxError> {
     match from.content {
-        Content::Map(others) => {
+        NodeContent::Map(others) => {
             for entry in others {
                 if entries.iter().all(|own| own.key != entry.key) {
                     entries.push(entry);
@@ -317,8 +317,8 @@ fn merge(from: Node, entries: &mut Vec<Entry>) -> Result<(), SyntaxError> {
             }
             Ok(())
         }
-        Content::List(maps) => maps.into_iter().try_for_each(|map| merge(map, entries)),
-        Content::Scalar { .. } => Err(SyntaxError::new(
+        NodeContent::List(maps) => maps.into_iter().try_for_each(|map| merge(map, entries)),
+        NodeContent::Scalar { .. } => Err(SyntaxError::new(
             from.line,
             "`<<` requires a map or a list of maps",
         )),
@@ -327,17 +327,17 @@ fn merge(from: Node, entries: &mut Vec<Entry>) -> Result<(), SyntaxError> {
 
 // === impl Node ===
 
-impl Node {
+impl YamlNode {
     /// Creates an empty map.
     pub(crate) fn empty(line: usize) -> Self {
-        let content = Content::Map(Vec::new());
+        let content = NodeContent::Map(Vec::new());
         Self { line, content }
     }
 
     /// Creates a quoted string.
     pub(crate) fn of(line: usize, text: &str) -> Self {
         let (text, plain) = (text.to_owned(), false);
-        let content = Content::Scalar { text, plain };
+        let content = NodeContent::Scalar { text, plain };
         Self { line, content }
     }
 
@@ -347,18 +347,18 @@ impl Node {
         entries: impl IntoIterator<Item = (String, Option<Self>)>,
     ) -> Self {
         let entry = |(key, value): (String, Option<Self>)| {
-            Some(Entry {
+            Some(MapEntry {
                 key,
                 line,
                 value: value?,
             })
         };
-        let content = Content::Map(entries.into_iter().filter_map(entry).collect());
+        let content = NodeContent::Map(entries.into_iter().filter_map(entry).collect());
         Self { line, content }
     }
 
     pub(crate) fn is_null(&self) -> bool {
-        matches!(&self.content, Content::Scalar { text, plain: true }
+        matches!(&self.content, NodeContent::Scalar { text, plain: true }
             if matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL"))
     }
 
@@ -366,15 +366,15 @@ impl Node {
     /// do. Programs that dump their configuration print every key.
     pub(crate) fn is_off(&self) -> bool {
         match &self.content {
-            Content::Scalar { text, .. } => {
+            NodeContent::Scalar { text, .. } => {
                 self.is_null() || matches!(text.as_str(), "" | "false" | "0" | "0s")
             }
             // A string element may be meaningful.
-            Content::List(elements) => elements.iter().all(|element| match element.content {
-                Content::Scalar { .. } => element.is_null(),
+            NodeContent::List(elements) => elements.iter().all(|element| match element.content {
+                NodeContent::Scalar { .. } => element.is_null(),
                 _ => element.is_off(),
             }),
-            Content::Map(entries) => {
+            NodeContent::Map(entries) => {
                 entries.iter().all(|entry| entry.value.is_off())
                     || self.text_of("enabled") == "false"
             }
@@ -383,18 +383,18 @@ impl Node {
 
     /// Whether it is a scalar without quotes.
     pub(crate) fn is_plain(&self) -> bool {
-        matches!(self.content, Content::Scalar { plain: true, .. })
+        matches!(self.content, NodeContent::Scalar { plain: true, .. })
     }
 
     /// Returns the entries of a map, or nothing for other nodes.
-    pub(crate) fn entries(&self) -> &[Entry] {
+    pub(crate) fn entries(&self) -> &[MapEntry] {
         match &self.content {
-            Content::Map(entries) => entries,
+            NodeContent::Map(entries) => entries,
             _ => &[],
         }
     }
 
-    pub(crate) fn entry(&self, key: &str) -> Option<&Entry> {
+    pub(crate) fn entry(&self, key: &str) -> Option<&MapEntry> {
         self.entries().iter().find(|entry| entry.key == key)
     }
 
@@ -405,9 +405,9 @@ impl Node {
     }
 
     /// Adds an entry unless the key already exists.
-    pub(crate) fn inherit(&mut self, entry: Entry) {
+    pub(crate) fn inherit(&mut self, entry: MapEntry) {
         let there = self.entry(&entry.key).is_some();
-        if let Content::Map(entries) = &mut self.content
+        if let NodeContent::Map(entries) = &mut self.content
             && !there
         {
             entries.push(entry);
@@ -415,7 +415,7 @@ impl Node {
     }
 
     pub(crate) fn remove(&mut self, key: &str) {
-        if let Content::Map(entries) = &mut self.content {
+        if let NodeContent::Map(entries) = &mut self.content {
             entries.retain(|entry| entry.key != key);
         }
     }
@@ -423,7 +423,7 @@ impl Node {
     /// Returns the elements of a list. Any other non-null node is treated as a one-element list.
     pub(crate) fn elements(&self) -> &[Self] {
         match &self.content {
-            Content::List(elements) => elements,
+            NodeContent::List(elements) => elements,
             _ if self.is_null() => &[],
             _ => std::slice::from_ref(self),
         }
@@ -432,7 +432,7 @@ impl Node {
     /// The text of a scalar.
     pub(crate) fn text(&self) -> Option<&str> {
         match &self.content {
-            Content::Scalar { text, .. } if !self.is_null() => Some(text),
+            NodeContent::Scalar { text, .. } if !self.is_null() => Some(text),
             _ => None,
         }
     }
@@ -444,9 +444,9 @@ impl Node {
 
     fn size(&self) -> usize {
         match &self.content {
-            Content::Scalar { .. } => 1,
-            Content::List(elements) => 1 + elements.iter().map(Self::size).sum::<usize>(),
-            Content::Map(entries) => {
+            NodeContent::Scalar { .. } => 1,
+            NodeContent::List(elements) => 1 + elements.iter().map(Self::size).sum::<usize>(),
+            NodeContent::Map(entries) => {
                 let values = entries.iter().map(|entry| entry.value.size());
                 1 + values.sum::<usize>()
             }
@@ -456,7 +456,7 @@ impl Node {
 
 // === impl Content ===
 
-impl Default for Content {
+impl Default for NodeContent {
     fn default() -> Self {
         Self::Map(Vec::new())
     }
@@ -484,7 +484,7 @@ mod tests {
         assert_eq!(write(&read(&written).unwrap()), written);
         assert!(written.contains("c: '4'\n"), "{written}");
         assert!(written.contains("d: 4\n"), "{written}");
-        assert_eq!(write(&Node::of(1, "it's")), " 'it''s'\n");
+        assert_eq!(write(&YamlNode::of(1, "it's")), " 'it''s'\n");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Settings that have no exact equivalent must fail the conversion and name the cause.
 
-use convert::{Format, Level, convert};
+use convert::{DiagnosticLevel, Format, convert};
 
 /// Asserts that the conversion reports an error containing `cause`, or none if `cause` is empty.
 #[track_caller]
@@ -12,7 +12,7 @@ fn check(format: Format, source: &str, cause: &str) {
     } else {
         let mut diagnostics = conversion.diagnostics.iter();
         let is_reported =
-            diagnostics.any(|it| it.level == Level::Error && it.message.contains(cause));
+            diagnostics.any(|it| it.level == DiagnosticLevel::Error && it.message.contains(cause));
         assert!(is_reported, "expected {cause:?} for\n{source}\n{report}");
     }
 }

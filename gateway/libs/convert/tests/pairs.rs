@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use convert::{Exists, Format, Level, convert};
+use convert::{DiagnosticLevel, Exists, Format, convert};
 
 /// Treats every component as available.
 const ALL: Exists = |_| true;
@@ -131,7 +131,8 @@ fn unreadable_input_is_critical() {
         ),
     ] {
         let found = convert(format, text, &[], ALL);
-        let critical = |diagnostic: &&convert::Diagnostic| diagnostic.level == Level::Critical;
+        let critical =
+            |diagnostic: &&convert::Diagnostic| diagnostic.level == DiagnosticLevel::Critical;
         let found = found.diagnostics.iter().find(critical).unwrap();
         assert_eq!(found.line, Some(line), "{found}");
         assert!(found.message.contains(reason), "{found}");

@@ -9,11 +9,11 @@ use std::{
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::cluster::{Partition, by_topic};
+use crate::cluster::{PartitionId, by_topic};
 
 /// A partition assignment strategy, named as in other Kafka clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Strategy {
+pub enum AssignmentStrategy {
     /// Consecutive partitions of each topic.
     Range,
     /// All partitions in rotation.
@@ -30,16 +30,16 @@ pub(crate) struct GroupMember {
     pub(crate) id: String,
     pub(crate) topics: BTreeSet<Arc<str>>,
     /// Its previous assignment, made in `generation`.
-    pub(crate) had: Vec<Partition>,
+    pub(crate) had: Vec<PartitionId>,
     pub(crate) generation: i32,
     /// The partitions that it still owns during the rebalance.
-    pub(crate) reads: Vec<Partition>,
+    pub(crate) reads: Vec<PartitionId>,
 }
 
 /// The partitions assigned to each member.
-pub(crate) type Assignments = BTreeMap<String, Vec<Partition>>;
+pub(crate) type Assignments = BTreeMap<String, Vec<PartitionId>>;
 
-impl Strategy {
+impl AssignmentStrategy {
     /// Returns the strategy's protocol name.
     pub fn name(self) -> &'static str {
         match self {
@@ -81,7 +81,7 @@ impl Strategy {
                 sticky(&members, topics, &mut assignments);
                 for (id, share) in &mut assignments {
                     let others = members.iter().filter(|member| member.id != *id);
-                    let taken: BTreeSet<&Partition> =
+                    let taken: BTreeSet<&PartitionId> =
                         others.flat_map(|member| &member.reads).collect();
                     share.retain(|partition| !taken.contains(partition));
                 }
@@ -91,9 +91,9 @@ impl Strategy {
     }
 }
 
-fn partitions(topics: &BTreeMap<Arc<str>, Vec<i32>>) -> impl Iterator<Item = Partition> {
+fn partitions(topics: &BTreeMap<Arc<str>, Vec<i32>>) -> impl Iterator<Item = PartitionId> {
     topics.iter().flat_map(|(topic, numbers)| {
-        numbers.iter().map(|number| Partition {
+        numbers.iter().map(|number| PartitionId {
             topic: topic.clone(),
             number: *number,
         })
@@ -116,7 +116,7 @@ fn range(
             let count = rest.len().div_ceil(readers.len() - at);
             let (own, others) = rest.split_at(count);
             rest = others;
-            let own = own.iter().map(|number| Partition {
+            let own = own.iter().map(|number| PartitionId {
                 topic: topic.clone(),
                 number: *number,
             });
@@ -154,7 +154,7 @@ fn sticky(
     assignments: &mut Assignments,
 ) {
     // If two members claim a partition, the later generation wins.
-    let mut owners: HashMap<&Partition, &GroupMember> = HashMap::new();
+    let mut owners: HashMap<&PartitionId, &GroupMember> = HashMap::new();
     for member in members {
         for partition in &member.had {
             let owner = owners.entry(partition).or_insert(member);
@@ -164,7 +164,7 @@ fn sticky(
         }
     }
     let mut loads: BTreeMap<&str, usize> = members.iter().map(|member| (&*member.id, 0)).collect();
-    let mut given: Vec<(Partition, &str)> = Vec::new();
+    let mut given: Vec<(PartitionId, &str)> = Vec::new();
     let mut free = Vec::new();
     for partition in partitions(topics) {
         let owner = owners.get(&partition);
@@ -176,7 +176,7 @@ fn sticky(
             None => free.push(partition),
         }
     }
-    let least = |partition: &Partition, loads: &BTreeMap<&str, usize>| {
+    let least = |partition: &PartitionId, loads: &BTreeMap<&str, usize>| {
         let readers = members
             .iter()
             .filter(|member| member.topics.contains(&partition.topic));
@@ -221,7 +221,7 @@ fn sticky(
 }
 
 /// Encodes the sticky assignor's user data: the previous assignment and its generation.
-pub(crate) fn encode_sticky_data(had: &[Partition], generation: i32) -> Bytes {
+pub(crate) fn encode_sticky_data(had: &[PartitionId], generation: i32) -> Bytes {
     let topics = by_topic(had);
     let mut written = BytesMut::new();
     written.put_i32(i32::try_from(topics.len()).unwrap_or_default());
@@ -237,7 +237,7 @@ pub(crate) fn encode_sticky_data(had: &[Partition], generation: i32) -> Bytes {
 
 /// Decodes another member's sticky user data. If that fails, the member may lose its previous
 /// partitions.
-pub(crate) fn decode_sticky_data(mut said: &[u8]) -> Option<(Vec<Partition>, i32)> {
+pub(crate) fn decode_sticky_data(mut said: &[u8]) -> Option<(Vec<PartitionId>, i32)> {
     let mut had = Vec::new();
     let topics = said.try_get_i32().ok()?;
     for _ in 0..topics {
@@ -247,7 +247,7 @@ pub(crate) fn decode_sticky_data(mut said: &[u8]) -> Option<(Vec<Partition>, i32
         let topic: Arc<str> = std::str::from_utf8(name).ok()?.into();
         for _ in 0..said.try_get_i32().ok()? {
             let number = said.try_get_i32().ok()?;
-            had.push(Partition {
+            had.push(PartitionId {
                 topic: topic.clone(),
                 number,
             });
@@ -278,7 +278,7 @@ mod tests {
     }
 
     fn shown(assignments: &Assignments) -> Vec<String> {
-        let share = |(id, share): (&String, &Vec<Partition>)| {
+        let share = |(id, share): (&String, &Vec<PartitionId>)| {
             let share = share
                 .iter()
                 .map(|partition| format!("{}{}", partition.topic, partition.number));
@@ -291,16 +291,25 @@ mod tests {
     fn assignments_match_other_clients() {
         let members = [member("2", &["a", "b"]), member("1", &["a"])];
         let topics = topics(&[("a", 3), ("b", 2)]);
-        let share = |strategy: Strategy| shown(&strategy.share(&members, &topics));
-        assert_eq!(share(Strategy::Range), ["1: a0 a1", "2: a2 b0 b1"]);
-        assert_eq!(share(Strategy::RoundRobin), ["1: a0 a2", "2: a1 b0 b1"]);
-        assert_eq!(share(Strategy::Sticky), ["1: a0 a2", "2: a1 b0 b1"]);
+        let share = |strategy: AssignmentStrategy| shown(&strategy.share(&members, &topics));
+        assert_eq!(
+            share(AssignmentStrategy::Range),
+            ["1: a0 a1", "2: a2 b0 b1"]
+        );
+        assert_eq!(
+            share(AssignmentStrategy::RoundRobin),
+            ["1: a0 a2", "2: a1 b0 b1"]
+        );
+        assert_eq!(
+            share(AssignmentStrategy::Sticky),
+            ["1: a0 a2", "2: a1 b0 b1"]
+        );
     }
 
     #[test]
     fn sticky_keeps_assignments_while_balanced() {
         let had = |numbers: std::ops::Range<i32>| {
-            let partition = |number| Partition {
+            let partition = |number| PartitionId {
                 topic: "a".into(),
                 number,
             };
@@ -315,32 +324,36 @@ mod tests {
         members[1].had = had(2..6);
         members[1].generation = 2;
         let topics = topics(&[("a", 6)]);
-        let assignments = Strategy::Sticky.share(&members, &topics);
+        let assignments = AssignmentStrategy::Sticky.share(&members, &topics);
         assert_eq!(shown(&assignments), ["1: a0 a1", "2: a4 a5", "3: a2 a3"]);
         // Partitions that the second member still owns are not given to the third yet.
         members[1].reads = had(2..6);
-        let assignments = Strategy::CooperativeSticky.share(&members, &topics);
+        let assignments = AssignmentStrategy::CooperativeSticky.share(&members, &topics);
         assert_eq!(shown(&assignments), ["1: a0 a1", "2: a4 a5", "3: "]);
     }
 
     #[test]
     fn unsubscribed_topics_are_not_assigned() {
         let members = [member("1", &["a"])];
-        for strategy in [Strategy::Range, Strategy::RoundRobin, Strategy::Sticky] {
+        for strategy in [
+            AssignmentStrategy::Range,
+            AssignmentStrategy::RoundRobin,
+            AssignmentStrategy::Sticky,
+        ] {
             let assignments = strategy.share(&members, &topics(&[("b", 2)]));
             assert_eq!(shown(&assignments), ["1: "], "{strategy:?}");
-            assert_eq!(Strategy::named(strategy.name()), Some(strategy));
+            assert_eq!(AssignmentStrategy::named(strategy.name()), Some(strategy));
         }
     }
 
     #[test]
     fn sticky_user_data_round_trips() {
         let had = vec![
-            Partition {
+            PartitionId {
                 topic: "a".into(),
                 number: 3,
             },
-            Partition {
+            PartitionId {
                 topic: "b".into(),
                 number: 0,
             },

@@ -19,7 +19,7 @@ use kafka_protocol::{
 
 use tokio::time::sleep;
 
-use crate::{Error, boxed, dial::Dialer, sasl::Sasl, wire::BrokerClient};
+use crate::{KafkaError, boxed, dial::Dialer, sasl::SaslMechanism, wire::BrokerClient};
 
 /// Number of attempts to find a group coordinator.
 const ATTEMPTS: u32 = 20;
@@ -29,7 +29,7 @@ const BACKOFF: Duration = Duration::from_millis(250);
 
 /// Connection settings for a cluster.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct ClusterSettings {
     /// Bootstrap brokers as `host:port`.
     pub brokers: Vec<String>,
     /// The client ID, used in the brokers' logs and quotas.
@@ -37,7 +37,7 @@ pub struct Settings {
     /// Opens connections.
     pub dialer: Dialer,
     /// SASL credentials, if required.
-    pub sasl: Option<Sasl>,
+    pub sasl: Option<SaslMechanism>,
     /// Timeout for connecting and for each response.
     pub timeout: Duration,
     /// A connection idle for longer is not reused. Brokers close idle connections after ten
@@ -47,7 +47,7 @@ pub struct Settings {
 
 /// A partition of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Partition {
+pub struct PartitionId {
     /// The topic.
     pub topic: Arc<str>,
     /// The partition number.
@@ -56,7 +56,7 @@ pub struct Partition {
 
 /// A cluster's metadata.
 #[derive(Clone, Debug, Default)]
-pub struct Metadata {
+pub struct ClusterMetadata {
     /// Broker addresses by ID.
     pub brokers: BTreeMap<i32, String>,
     /// The requested topics that exist.
@@ -78,7 +78,7 @@ pub struct PartitionReplicas {
 
 /// An end of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum PartitionEnd {
     /// The oldest retained record.
     Earliest,
     /// The offset after the newest record.
@@ -87,7 +87,7 @@ pub enum End {
 
 /// Selects topics for a metadata request.
 #[derive(Clone, Copy, Debug)]
-pub enum Topics<'a> {
+pub enum TopicSelection<'a> {
     /// All topics that the client is authorized to see.
     All,
     /// The named topics.
@@ -96,16 +96,16 @@ pub enum Topics<'a> {
 
 /// A cluster client that connects on demand.
 #[derive(Debug)]
-pub struct Cluster {
-    settings: Arc<Settings>,
+pub struct ClusterClient {
+    settings: Arc<ClusterSettings>,
     clients: Mutex<HashMap<String, Arc<BrokerClient>>>,
     /// The broker addresses from the last metadata response.
     known: Mutex<BTreeSet<String>>,
 }
 
-impl Cluster {
+impl ClusterClient {
     /// Creates a client without connecting.
-    pub fn new(settings: Settings) -> Self {
+    pub fn new(settings: ClusterSettings) -> Self {
         Self {
             settings: Arc::new(settings),
             clients: Mutex::default(),
@@ -130,10 +130,10 @@ impl Cluster {
     }
 
     /// Sends a request to each known broker until one responds.
-    async fn send_to_any<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
+    async fn send_to_any<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {
         let known = lock(&self.known).clone();
         let first = self.settings.brokers.iter().cloned();
-        let mut last = Error::Unreachable("no brokers are configured".to_owned());
+        let mut last = KafkaError::Unreachable("no brokers are configured".to_owned());
         let mut asked = BTreeSet::new();
         for place in first.chain(known) {
             if !asked.insert(place.clone()) {
@@ -142,7 +142,7 @@ impl Cluster {
             match self.client(&place).send(request).await {
                 Ok(answer) => return Ok(answer),
                 // Other brokers would reject the credentials too.
-                Err(refused @ Error::Unauthenticated(_)) => return Err(refused),
+                Err(refused @ KafkaError::Unauthenticated(_)) => return Err(refused),
                 Err(error) => last = error,
             }
         }
@@ -154,10 +154,14 @@ impl Cluster {
     ///
     /// # Errors
     /// If no broker responds.
-    pub async fn metadata(&self, topics: Topics<'_>, create: bool) -> Result<Metadata, Error> {
+    pub async fn metadata(
+        &self,
+        topics: TopicSelection<'_>,
+        create: bool,
+    ) -> Result<ClusterMetadata, KafkaError> {
         let topics = match topics {
-            Topics::All => None,
-            Topics::Named(names) => Some(names.iter().map(|name| topic(name)).collect()),
+            TopicSelection::All => None,
+            TopicSelection::Named(names) => Some(names.iter().map(|name| topic(name)).collect()),
         };
         let request = MetadataRequest::default()
             .with_topics(topics)
@@ -166,8 +170,8 @@ impl Cluster {
     }
 
     #[boxed]
-    async fn describe(&self, request: MetadataRequest) -> Result<Metadata, Error> {
-        let metadata = Metadata::read(&self.send_to_any(&request).await?);
+    async fn describe(&self, request: MetadataRequest) -> Result<ClusterMetadata, KafkaError> {
+        let metadata = ClusterMetadata::read(&self.send_to_any(&request).await?);
         let places = metadata.brokers.values().cloned().collect();
         *lock(&self.known) = places;
         Ok(metadata)
@@ -178,15 +182,15 @@ impl Cluster {
     /// # Errors
     /// If no coordinator is available.
     #[boxed]
-    pub async fn coordinator(&self, group: &GroupId) -> Result<BrokerClient, Error> {
+    pub async fn coordinator(&self, group: &GroupId) -> Result<BrokerClient, KafkaError> {
         let request = FindCoordinatorRequest::default().with_key(group.0.clone());
         let mut attempt = 1;
         loop {
             let answer = self.send_to_any(&request).await?;
-            match Error::check(answer.error_code) {
+            match KafkaError::check(answer.error_code) {
                 Ok(()) => return Ok(self.dedicated_client(&place(&answer.host, answer.port))),
                 // The first group of a cluster must wait for the offsets topic to be created.
-                Err(Error::Answer(answer)) if answer.is_retriable() && attempt < ATTEMPTS => {
+                Err(KafkaError::Answer(answer)) if answer.is_retriable() && attempt < ATTEMPTS => {
                     sleep(BACKOFF).await;
                     attempt += 1;
                 }
@@ -204,12 +208,12 @@ impl Cluster {
     pub async fn ends(
         &self,
         client: &BrokerClient,
-        partitions: &[Partition],
-        end: End,
-    ) -> Result<HashMap<Partition, i64>, Error> {
+        partitions: &[PartitionId],
+        end: PartitionEnd,
+    ) -> Result<HashMap<PartitionId, i64>, KafkaError> {
         let timestamp = match end {
-            End::Earliest => -2,
-            End::Latest => -1,
+            PartitionEnd::Earliest => -2,
+            PartitionEnd::Latest => -1,
         };
         let topics = by_topic(partitions).into_iter().map(|(name, numbers)| {
             let partition = |number| {
@@ -229,9 +233,9 @@ impl Cluster {
         for topic in &answer.topics {
             let name: Arc<str> = Arc::from(&**topic.name);
             for partition in &topic.partitions {
-                if Error::check(partition.error_code).is_ok() {
+                if KafkaError::check(partition.error_code).is_ok() {
                     let (topic, number) = (name.clone(), partition.partition_index);
-                    ends.insert(Partition { topic, number }, partition.offset);
+                    ends.insert(PartitionId { topic, number }, partition.offset);
                 }
             }
         }
@@ -239,13 +243,13 @@ impl Cluster {
     }
 }
 
-impl Metadata {
+impl ClusterMetadata {
     fn read(answer: &MetadataResponse) -> Self {
         let brokers = answer.brokers.iter();
         let topics = answer.topics.iter().filter_map(|topic| {
-            let is_there = Error::check(topic.error_code).is_ok()
-                || Error::check(topic.error_code)
-                    == Err(Error::Answer(ResponseError::LeaderNotAvailable));
+            let is_there = KafkaError::check(topic.error_code).is_ok()
+                || KafkaError::check(topic.error_code)
+                    == Err(KafkaError::Answer(ResponseError::LeaderNotAvailable));
             let name = topic.name.as_ref().filter(|_| is_there)?;
             let partitions = topic.partitions.iter().map(|partition| PartitionReplicas {
                 number: partition.partition_index,
@@ -266,7 +270,7 @@ impl Metadata {
     }
 
     /// Returns the address of a partition's leader.
-    pub fn leader(&self, partition: &Partition) -> Option<&str> {
+    pub fn leader(&self, partition: &PartitionId) -> Option<&str> {
         let partitions = self.topics.get(&partition.topic)?;
         let found = partitions
             .iter()
@@ -277,9 +281,9 @@ impl Metadata {
     /// Groups partitions by leader address, with `None` for those without a leader.
     pub fn by_leader<'p>(
         &self,
-        partitions: impl IntoIterator<Item = &'p Partition>,
-    ) -> BTreeMap<Option<String>, Vec<Partition>> {
-        let mut leaders: BTreeMap<Option<String>, Vec<Partition>> = BTreeMap::new();
+        partitions: impl IntoIterator<Item = &'p PartitionId>,
+    ) -> BTreeMap<Option<String>, Vec<PartitionId>> {
+        let mut leaders: BTreeMap<Option<String>, Vec<PartitionId>> = BTreeMap::new();
         for partition in partitions {
             let leader = self.leader(partition).map(str::to_owned);
             leaders.entry(leader).or_default().push(partition.clone());
@@ -289,9 +293,9 @@ impl Metadata {
 }
 
 /// Groups partition numbers by topic.
-pub(crate) fn by_topic(partitions: &[Partition]) -> BTreeMap<Arc<str>, Vec<i32>> {
+pub(crate) fn by_topic(partitions: &[PartitionId]) -> BTreeMap<Arc<str>, Vec<i32>> {
     let mut topics: BTreeMap<Arc<str>, Vec<i32>> = BTreeMap::new();
-    for Partition { topic, number } in partitions {
+    for PartitionId { topic, number } in partitions {
         topics.entry(topic.clone()).or_default().push(*number);
     }
     topics

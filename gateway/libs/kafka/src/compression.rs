@@ -17,16 +17,16 @@ const BLOCKS_NAME: &[u8] = BLOCKS.split_at(8).0;
 
 /// A codec and its compression level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Method {
+pub struct CompressionMethod {
     /// The codec.
-    pub codec: Codec,
+    pub codec: CompressionCodec,
     /// The codec-specific level, or `None` for its default.
     pub level: Option<i32>,
 }
 
 /// A compression codec.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Codec {
+pub enum CompressionCodec {
     /// No compression.
     #[default]
     None,
@@ -40,7 +40,7 @@ pub enum Codec {
     Zstd,
 }
 
-impl Codec {
+impl CompressionCodec {
     pub(crate) fn number(self) -> Compression {
         match self {
             Self::None => Compression::None,
@@ -52,11 +52,11 @@ impl Codec {
     }
 }
 
-impl Method {
+impl CompressionMethod {
     pub(crate) fn compress(self, plain: &[u8]) -> io::Result<Vec<u8>> {
         match self.codec {
-            Codec::None => Ok(plain.to_vec()),
-            Codec::Gzip => {
+            CompressionCodec::None => Ok(plain.to_vec()),
+            CompressionCodec::Gzip => {
                 let level = self.level.and_then(|level| u32::try_from(level).ok());
                 let level = level.map_or_else(flate2::Compression::default, |level| {
                     flate2::Compression::new(level.min(9))
@@ -65,17 +65,17 @@ impl Method {
                 encoder.write_all(plain)?;
                 encoder.finish()
             }
-            Codec::Snappy => {
+            CompressionCodec::Snappy => {
                 let block = snap::raw::Encoder::new().compress_vec(plain)?;
                 let length = u32::try_from(block.len()).map_err(io::Error::other)?;
                 Ok([BLOCKS, &length.to_be_bytes(), &block].concat())
             }
-            Codec::Lz4 => {
+            CompressionCodec::Lz4 => {
                 let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
                 encoder.write_all(plain)?;
                 encoder.finish().map_err(io::Error::other)
             }
-            Codec::Zstd => zstd::encode_all(plain, self.level.unwrap_or(0)),
+            CompressionCodec::Zstd => zstd::encode_all(plain, self.level.unwrap_or(0)),
         }
     }
 }
@@ -141,14 +141,16 @@ mod tests {
     fn round_trips_all_codecs() {
         let plain = b"a line, and a line, and a line".repeat(1000);
         for codec in [
-            Codec::None,
-            Codec::Gzip,
-            Codec::Snappy,
-            Codec::Lz4,
-            Codec::Zstd,
+            CompressionCodec::None,
+            CompressionCodec::Gzip,
+            CompressionCodec::Snappy,
+            CompressionCodec::Lz4,
+            CompressionCodec::Zstd,
         ] {
-            let compressed = Method { codec, level: None }.compress(&plain).unwrap();
-            assert!(codec == Codec::None || compressed.len() < plain.len() / 10);
+            let compressed = CompressionMethod { codec, level: None }
+                .compress(&plain)
+                .unwrap();
+            assert!(codec == CompressionCodec::None || compressed.len() < plain.len() / 10);
             let again = decompress(&compressed.into(), codec.number()).unwrap();
             assert!(again[..] == plain[..], "{codec:?}");
         }

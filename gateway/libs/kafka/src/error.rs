@@ -7,7 +7,7 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A failed request or an error response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum KafkaError {
     /// Connecting failed, so nothing was sent.
     #[error("{0}")]
     Unreachable(String),
@@ -25,7 +25,7 @@ pub enum Error {
     Answer(#[source] ResponseError),
 }
 
-impl Error {
+impl KafkaError {
     /// Converts a response's error code.
     ///
     /// # Errors

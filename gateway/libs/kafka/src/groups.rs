@@ -11,21 +11,21 @@ use kafka_protocol::{
 };
 
 use crate::{
-    Error, boxed,
-    cluster::{Partition, by_topic, topic_name},
+    KafkaError, boxed,
+    cluster::{PartitionId, by_topic, topic_name},
     consumer::assignment,
     wire::BrokerClient,
 };
 
 /// A consumer group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Group {
+pub struct ConsumerGroup {
     /// The group ID.
     pub name: String,
     /// The number of members.
     pub members: usize,
     /// The partitions currently assigned to its members.
-    pub reads: BTreeSet<Partition>,
+    pub reads: BTreeSet<PartitionId>,
 }
 
 /// Describes the selected groups that a broker coordinates.
@@ -35,9 +35,9 @@ pub struct Group {
 pub async fn coordinated_by(
     client: &BrokerClient,
     is_wanted: impl Fn(&str) -> bool,
-) -> Result<Vec<Group>, Error> {
+) -> Result<Vec<ConsumerGroup>, KafkaError> {
     let listed = client.send(&ListGroupsRequest::default()).await?;
-    Error::check(listed.error_code)?;
+    KafkaError::check(listed.error_code)?;
     let names = listed.groups.iter().map(|group| group.group_id.clone());
     let names: Vec<GroupId> = names.filter(|name| is_wanted(name)).collect();
     if names.is_empty() {
@@ -46,14 +46,14 @@ pub async fn coordinated_by(
     let request = DescribeGroupsRequest::default().with_groups(names.clone());
     let described = client.send(&request).await?;
     let described = described.groups.iter();
-    let described = described.filter(|group| Error::check(group.error_code).is_ok());
-    let mut found: BTreeMap<&str, Group> = described
+    let described = described.filter(|group| KafkaError::check(group.error_code).is_ok());
+    let mut found: BTreeMap<&str, ConsumerGroup> = described
         .map(|group| {
             let told = group
                 .members
                 .iter()
                 .map(|member| assignment(member.member_assignment.clone()));
-            let described = Group {
+            let described = ConsumerGroup {
                 name: group.group_id.to_string(),
                 members: group.members.len(),
                 reads: told.flatten().flatten().collect(),
@@ -65,9 +65,9 @@ pub async fn coordinated_by(
     // request. Their offsets are still available.
     let groups = names.iter().map(|name| {
         let known = found.remove(&***name);
-        known.unwrap_or_else(|| Group {
+        known.unwrap_or_else(|| ConsumerGroup {
             name: name.to_string(),
-            ..Group::default()
+            ..ConsumerGroup::default()
         })
     });
     Ok(groups.collect())
@@ -81,8 +81,8 @@ pub async fn coordinated_by(
 pub async fn committed(
     client: &BrokerClient,
     group: &str,
-    partitions: &[Partition],
-) -> Result<BTreeMap<Partition, i64>, Error> {
+    partitions: &[PartitionId],
+) -> Result<BTreeMap<PartitionId, i64>, KafkaError> {
     let topics = by_topic(partitions).into_iter().map(|(topic, numbers)| {
         OffsetFetchRequestTopic::default()
             .with_name(topic_name(&topic))
@@ -92,14 +92,14 @@ pub async fn committed(
         .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
         .with_topics(Some(topics.collect()));
     let answer = client.send(&request).await?;
-    Error::check(answer.error_code)?;
+    KafkaError::check(answer.error_code)?;
     let mut committed = BTreeMap::new();
     for topic in &answer.topics {
         for partition in &topic.partitions {
-            if Error::check(partition.error_code).is_ok() && partition.committed_offset >= 0 {
+            if KafkaError::check(partition.error_code).is_ok() && partition.committed_offset >= 0 {
                 let topic = (**topic.name).into();
                 let number = partition.partition_index;
-                committed.insert(Partition { topic, number }, partition.committed_offset);
+                committed.insert(PartitionId { topic, number }, partition.committed_offset);
             }
         }
     }

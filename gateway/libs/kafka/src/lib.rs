@@ -24,8 +24,8 @@ pub mod sasl;
 pub mod stand_in;
 mod wire;
 
-pub use cluster::{Cluster, Settings};
-pub use error::{BoxError, Error};
+pub use cluster::{ClusterClient, ClusterSettings};
+pub use error::{BoxError, KafkaError};
 pub use kafka_protocol::{ResponseError, messages::ApiKey};
 
 // Boxing the public futures compiles them once here instead of in every calling crate.

@@ -26,9 +26,9 @@ use kafka_protocol::{
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    Cluster, Error, boxed,
-    cluster::{Metadata, Partition, Topics, by_topic, lock, topic_name},
-    compression::Method,
+    ClusterClient, KafkaError, boxed,
+    cluster::{ClusterMetadata, PartitionId, TopicSelection, by_topic, lock, topic_name},
+    compression::CompressionMethod,
 };
 
 /// Number of attempts after a retriable error. Leader elections take a second or two.
@@ -39,11 +39,11 @@ const BACKOFF: Duration = Duration::from_millis(250);
 
 /// Producer options.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct ProducerOptions {
     /// The acknowledgements required for a write.
-    pub acks: Acks,
+    pub acks: RequiredAcks,
     /// The compression of batches.
-    pub compression: Method,
+    pub compression: CompressionMethod,
     /// How records are assigned to partitions.
     pub partitioner: Partitioner,
     /// How long the leader may wait for replicas.
@@ -58,7 +58,7 @@ pub struct Options {
 
 /// The acknowledgements required for a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Acks {
+pub enum RequiredAcks {
     /// None, so delivery is unconfirmed.
     None,
     /// The partition leader.
@@ -71,7 +71,7 @@ pub enum Acks {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Partitioner {
     /// By key hash. Records without a key that are written together share a partition.
-    Key(Hasher),
+    Key(KeyHasher),
     /// Each partition in rotation.
     RoundRobin,
     /// The partition with the fewest records in flight.
@@ -80,7 +80,7 @@ pub enum Partitioner {
 
 /// The hash function for keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hasher {
+pub enum KeyHasher {
     /// FNV-1a, as in Go clients.
     Fnv,
     /// MurmurHash2, as in Java clients.
@@ -89,7 +89,7 @@ pub enum Hasher {
 
 /// A record to produce.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Message {
+pub struct ProducerMessage {
     /// The record key.
     pub key: Option<Bytes>,
     /// The record value.
@@ -101,17 +101,17 @@ pub struct Message {
 /// A Kafka producer.
 #[derive(Debug)]
 pub struct Producer {
-    cluster: Cluster,
-    options: Options,
-    known: Mutex<HashMap<String, (Instant, Metadata)>>,
+    cluster: ClusterClient,
+    options: ProducerOptions,
+    known: Mutex<HashMap<String, (Instant, ClusterMetadata)>>,
     turn: AtomicUsize,
     /// Number of messages in flight per partition.
-    in_flight: Mutex<HashMap<Partition, AtomicU32>>,
+    in_flight: Mutex<HashMap<PartitionId, AtomicU32>>,
 }
 
 impl Producer {
     /// Creates a producer for `cluster`.
-    pub fn new(cluster: Cluster, options: Options) -> Self {
+    pub fn new(cluster: ClusterClient, options: ProducerOptions) -> Self {
         Self {
             cluster,
             options,
@@ -126,7 +126,11 @@ impl Producer {
     /// # Errors
     /// If any message fails. Others may have been written.
     #[boxed]
-    pub async fn write(&self, topic: &str, messages: Vec<Message>) -> Result<(), Error> {
+    pub async fn write(
+        &self,
+        topic: &str,
+        messages: Vec<ProducerMessage>,
+    ) -> Result<(), KafkaError> {
         let mut rest = messages;
         for attempt in 1.. {
             let metadata = self.metadata(topic).await?;
@@ -146,7 +150,9 @@ impl Producer {
             for (written, messages) in join_all(writes).await {
                 match written {
                     Ok(()) => {}
-                    Err(Error::Answer(answer)) if answer.is_retriable() && attempt < ATTEMPTS => {
+                    Err(KafkaError::Answer(answer))
+                        if answer.is_retriable() && attempt < ATTEMPTS =>
+                    {
                         rest.extend(messages);
                     }
                     Err(error) => failed = Some(error),
@@ -166,7 +172,7 @@ impl Producer {
         Ok(())
     }
 
-    fn count(&self, partition: &Partition, change: impl Fn(u32) -> u32) {
+    fn count(&self, partition: &PartitionId, change: impl Fn(u32) -> u32) {
         let mut in_flight = lock(&self.in_flight);
         let count = in_flight.entry(partition.clone()).or_default();
         let now = count.load(Ordering::Relaxed);
@@ -174,7 +180,7 @@ impl Producer {
     }
 
     /// Returns the topic's metadata, from the cache if it is fresh.
-    async fn metadata(&self, topic: &str) -> Result<Metadata, Error> {
+    async fn metadata(&self, topic: &str) -> Result<ClusterMetadata, KafkaError> {
         let known = lock(&self.known).get(topic).cloned();
         if let Some((at, metadata)) = known
             && at.elapsed() < self.options.refresh_interval
@@ -186,7 +192,7 @@ impl Producer {
         loop {
             let asked = self
                 .cluster
-                .metadata(Topics::Named(&names), self.options.creates_topics);
+                .metadata(TopicSelection::Named(&names), self.options.creates_topics);
             let metadata = asked.await?;
             let partitions = metadata.topics.get(topic);
             // A topic that is being created briefly has no leaders.
@@ -202,7 +208,7 @@ impl Producer {
             }
             if attempt == ATTEMPTS {
                 let missing = ResponseError::UnknownTopicOrPartition;
-                return Err(Error::Answer(missing));
+                return Err(KafkaError::Answer(missing));
             }
             sleep(BACKOFF * attempt).await;
             attempt += 1;
@@ -212,19 +218,19 @@ impl Producer {
     fn assign_partitions(
         &self,
         topic: &str,
-        messages: Vec<Message>,
-        metadata: &Metadata,
-    ) -> Result<BTreeMap<Partition, Vec<Message>>, Error> {
+        messages: Vec<ProducerMessage>,
+        metadata: &ClusterMetadata,
+    ) -> Result<BTreeMap<PartitionId, Vec<ProducerMessage>>, KafkaError> {
         let partitions = metadata.topics.get(topic).map_or(&[][..], Vec::as_slice);
         let led = partitions.iter();
         let led = led.filter(|partition| partition.leader.is_some());
         let led: Vec<i32> = led.map(|partition| partition.number).collect();
         if led.is_empty() {
-            return Err(Error::Answer(ResponseError::LeaderNotAvailable));
+            return Err(KafkaError::Answer(ResponseError::LeaderNotAvailable));
         }
         let in_turn = || led[self.turn.fetch_add(1, Ordering::Relaxed) % led.len()];
         let together = in_turn();
-        let mut assignments: BTreeMap<Partition, Vec<Message>> = BTreeMap::new();
+        let mut assignments: BTreeMap<PartitionId, Vec<ProducerMessage>> = BTreeMap::new();
         for message in messages {
             let key = message.key.as_deref().filter(|key| !key.is_empty());
             let number = match (self.options.partitioner, key) {
@@ -237,7 +243,7 @@ impl Producer {
                 (Partitioner::LeastBackup, _) => {
                     let in_flight = lock(&self.in_flight);
                     let load = |number: &i32| {
-                        let partition = Partition {
+                        let partition = PartitionId {
                             topic: topic.into(),
                             number: *number,
                         };
@@ -248,7 +254,7 @@ impl Producer {
                     led.iter().copied().min_by_key(load).unwrap_or(together)
                 }
             };
-            let partition = Partition {
+            let partition = PartitionId {
                 topic: topic.into(),
                 number,
             };
@@ -259,30 +265,30 @@ impl Producer {
 
     async fn write_to(
         &self,
-        partition: &Partition,
-        messages: &[Message],
-        metadata: &Metadata,
-    ) -> Result<(), Error> {
+        partition: &PartitionId,
+        messages: &[ProducerMessage],
+        metadata: &ClusterMetadata,
+    ) -> Result<(), KafkaError> {
         let leader = metadata.leader(partition);
-        let leader = leader.ok_or(Error::Answer(ResponseError::LeaderNotAvailable))?;
+        let leader = leader.ok_or(KafkaError::Answer(ResponseError::LeaderNotAvailable))?;
         let client = self.cluster.client(leader);
         for messages in messages.chunks(self.options.records_max.max(1)) {
             let records = batch(messages, self.options.compression)?;
             let request = self.request(partition, records);
-            if self.options.acks == Acks::None {
+            if self.options.acks == RequiredAcks::None {
                 client.send_without_response(&request).await?;
                 continue;
             }
             let answer = client.send(&request).await?;
             let answers = answer.responses.iter();
             for answer in answers.flat_map(|topic| &topic.partition_responses) {
-                Error::check(answer.error_code)?;
+                KafkaError::check(answer.error_code)?;
             }
         }
         Ok(())
     }
 
-    fn request(&self, partition: &Partition, records: Bytes) -> ProduceRequest {
+    fn request(&self, partition: &PartitionId, records: Bytes) -> ProduceRequest {
         let data = |number| {
             PartitionProduceData::default()
                 .with_index(number)
@@ -297,9 +303,9 @@ impl Producer {
         let milliseconds = self.options.timeout.as_millis();
         ProduceRequest::default()
             .with_acks(match self.options.acks {
-                Acks::None => 0,
-                Acks::Leader => 1,
-                Acks::All => -1,
+                RequiredAcks::None => 0,
+                RequiredAcks::Leader => 1,
+                RequiredAcks::All => -1,
             })
             .with_timeout_ms(i32::try_from(milliseconds).unwrap_or(i32::MAX))
             .with_topic_data(topics.collect())
@@ -307,7 +313,10 @@ impl Producer {
 }
 
 /// Encodes messages as a compressed record batch.
-pub(crate) fn batch(messages: &[Message], method: Method) -> Result<Bytes, Error> {
+pub(crate) fn batch(
+    messages: &[ProducerMessage],
+    method: CompressionMethod,
+) -> Result<Bytes, KafkaError> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
     let records = messages.iter().zip(0..).map(|(message, offset)| {
@@ -347,11 +356,11 @@ pub(crate) fn batch(messages: &[Message], method: Method) -> Result<Bytes, Error
         &options,
         Some(compress),
     )
-    .map_err(|error| Error::Unreadable(format!("failed to encode records: {error}")))?;
+    .map_err(|error| KafkaError::Unreadable(format!("failed to encode records: {error}")))?;
     Ok(batch.freeze())
 }
 
-impl Hasher {
+impl KeyHasher {
     /// Maps `key` to one of `count` partitions.
     fn choose(self, key: &[u8], count: usize) -> usize {
         match self {
@@ -405,7 +414,7 @@ mod tests {
             assert_eq!(murmur2(key.as_bytes()).cast_signed(), hash, "{key}");
         }
         // FNV-1a of "a" is 0xe40c292c, which is negative: -468965076 % 10.
-        assert_eq!(Hasher::Fnv.choose(b"a", 10), 6);
-        assert_eq!(Hasher::Murmur2.choose(b"abc", 10), 7);
+        assert_eq!(KeyHasher::Fnv.choose(b"a", 10), 6);
+        assert_eq!(KeyHasher::Murmur2.choose(b"abc", 10), 7);
     }
 }

@@ -20,7 +20,7 @@ pub(crate) enum BatchError {
 
 /// A consumed record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Record {
+pub struct ConsumedRecord {
     /// The offset in its partition.
     pub offset: i64,
     /// Unix milliseconds: the creation time or the log append time, depending on the topic.
@@ -35,9 +35,9 @@ pub struct Record {
 
 /// The records fetched from one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Read {
+pub struct FetchedRecords {
     /// The records from the requested offset on.
-    pub records: Vec<Record>,
+    pub records: Vec<ConsumedRecord>,
     /// The next offset to fetch.
     pub next: i64,
 }
@@ -67,8 +67,8 @@ const LOG_APPEND_TIME: i16 = 1 << 3;
 ///
 /// # Errors
 /// If a batch is corrupt or in an unsupported format.
-pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<Read, BatchError> {
-    let mut read = Read {
+pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<FetchedRecords, BatchError> {
+    let mut read = FetchedRecords {
         records: Vec::new(),
         next: from,
     };
@@ -90,7 +90,7 @@ pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<Read, BatchError> {
             let headers = record.headers.into_iter();
             let headers =
                 headers.map(|(name, value)| (name.to_string(), value.unwrap_or_default()));
-            Record {
+            ConsumedRecord {
                 offset: record.offset,
                 timestamp: time.unwrap_or(record.timestamp),
                 key: record.key,

@@ -12,8 +12,8 @@ use kafka_protocol::{
 use tokio::time::Instant;
 
 use crate::{
-    BoxError, Error,
-    wire::{Connection, WireError},
+    BoxError, KafkaError,
+    wire::{BrokerConnection, WireError},
 };
 
 /// Maximum SCRAM iteration count, so that a server cannot exhaust our CPU. Kafka's own limit is
@@ -22,7 +22,7 @@ const ITERATIONS_MAX: u32 = 1 << 20;
 
 /// A SASL mechanism and its credentials.
 #[derive(Clone)]
-pub enum Sasl {
+pub enum SaslMechanism {
     /// `PLAIN`: sends the username and password to the broker.
     Plain {
         /// The username.
@@ -33,19 +33,19 @@ pub enum Sasl {
     /// `SCRAM-SHA-256` or `SCRAM-SHA-512`: proves the password without sending it.
     Scram {
         /// The hash function.
-        hash: Hash,
+        hash: ScramHash,
         /// The username.
         user: String,
         /// The password.
         password: String,
     },
     /// `OAUTHBEARER`: a token, requested for each connection.
-    Token(Tokens),
+    Token(TokenProvider),
 }
 
 /// A SCRAM hash function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hash {
+pub enum ScramHash {
     /// SHA-256.
     Sha256,
     /// SHA-512.
@@ -54,24 +54,25 @@ pub enum Hash {
 
 /// Provides a token for the broker at a `host:port`.
 #[derive(Clone)]
-pub struct Tokens(Arc<dyn Fn(String) -> TokenFuture + Send + Sync>);
+pub struct TokenProvider(Arc<dyn Fn(String) -> TokenFuture + Send + Sync>);
 
 /// A pending token request.
 pub type TokenFuture = Pin<Box<dyn Future<Output = Result<String, BoxError>> + Send>>;
 
-impl Tokens {
+impl TokenProvider {
     /// Wraps a function that provides tokens.
     pub fn new(send: impl Fn(String) -> TokenFuture + Send + Sync + 'static) -> Self {
         Self(Arc::new(send))
     }
 }
 
-impl Sasl {
+impl SaslMechanism {
     fn mechanism(&self) -> &'static str {
         match self {
             Self::Plain { .. } => "PLAIN",
             Self::Scram {
-                hash: Hash::Sha256, ..
+                hash: ScramHash::Sha256,
+                ..
             } => "SCRAM-SHA-256",
             Self::Scram { .. } => "SCRAM-SHA-512",
             Self::Token(_) => "OAUTHBEARER",
@@ -79,7 +80,7 @@ impl Sasl {
     }
 }
 
-impl fmt::Debug for Sasl {
+impl fmt::Debug for SaslMechanism {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.mechanism())
     }
@@ -101,7 +102,7 @@ pub(crate) enum SaslError {
     #[error("{0}")]
     Rejected(String),
     #[error(transparent)]
-    Broker(Error),
+    Broker(KafkaError),
     #[error(transparent)]
     Token(BoxError),
     #[error("the broker rejected the token: {0}")]
@@ -122,8 +123,8 @@ pub(crate) enum SaslError {
 
 /// Authenticates a connection.
 pub(crate) async fn authenticate(
-    connection: &mut Connection,
-    sasl: &Sasl,
+    connection: &mut BrokerConnection,
+    sasl: &SaslMechanism,
     place: &str,
 ) -> Result<(), SaslError> {
     let mechanism = sasl.mechanism();
@@ -131,7 +132,7 @@ pub(crate) async fn authenticate(
     let request = SaslHandshakeRequest::default().with_mechanism(wanted);
     let answer = connection.exchange(&request, true).await?;
     let answer = answer.ok_or(WireError::NoResponse)?;
-    if Error::check(answer.error_code).is_err() {
+    if KafkaError::check(answer.error_code).is_err() {
         let known: Vec<&str> = answer.mechanisms.iter().map(|known| &**known).collect();
         return Err(if known.is_empty() {
             SaslError::NoMechanisms
@@ -143,17 +144,17 @@ pub(crate) async fn authenticate(
         });
     }
     match sasl {
-        Sasl::Plain { user, password } => {
+        SaslMechanism::Plain { user, password } => {
             let said = format!("\0{user}\0{password}");
             authenticate_step(connection, said.into()).await.map(drop)
         }
-        Sasl::Scram {
+        SaslMechanism::Scram {
             hash,
             user,
             password,
         } => {
             let nonce = STANDARD.encode(rand::random::<[u8; 24]>());
-            let scram = Scram::new(*hash, user, &nonce);
+            let scram = ScramClient::new(*hash, user, &nonce);
             let challenge = authenticate_step(connection, scram.first().into()).await?;
             let (proof, expected) = scram.answer(&challenge, password)?;
             let last = authenticate_step(connection, proof.into()).await?;
@@ -164,7 +165,7 @@ pub(crate) async fn authenticate(
                 Err(SaslError::ScramSignature)
             }
         }
-        Sasl::Token(tokens) => {
+        SaslMechanism::Token(tokens) => {
             let token = (tokens.0)(place.to_owned())
                 .await
                 .map_err(SaslError::Token)?;
@@ -180,11 +181,14 @@ pub(crate) async fn authenticate(
 }
 
 /// Performs one SASL round trip.
-async fn authenticate_step(connection: &mut Connection, said: Bytes) -> Result<Bytes, SaslError> {
+async fn authenticate_step(
+    connection: &mut BrokerConnection,
+    said: Bytes,
+) -> Result<Bytes, SaslError> {
     let request = SaslAuthenticateRequest::default().with_auth_bytes(said);
     let answer = connection.exchange(&request, true).await?;
     let answer = answer.ok_or(WireError::NoResponse)?;
-    if let Err(error) = Error::check(answer.error_code) {
+    if let Err(error) = KafkaError::check(answer.error_code) {
         return Err(match &answer.error_message {
             Some(why) if !why.is_empty() => SaslError::Rejected(why.to_string()),
             _ => SaslError::Broker(error),
@@ -203,15 +207,15 @@ fn text(bytes: &[u8]) -> Result<&str, SaslError> {
 }
 
 /// The client state of a SCRAM exchange (RFC 5802).
-struct Scram {
-    hash: Hash,
+struct ScramClient {
+    hash: ScramHash,
     nonce: String,
     /// The first message without its GS2 header, which is part of the proof.
     bare: String,
 }
 
-impl Scram {
-    fn new(hash: Hash, user: &str, nonce: &str) -> Self {
+impl ScramClient {
+    fn new(hash: ScramHash, user: &str, nonce: &str) -> Self {
         let user = user.replace('=', "=3D").replace(',', "=2C");
         Self {
             hash,
@@ -243,12 +247,12 @@ impl Scram {
         let iterations = iterations.and_then(NonZeroU32::new);
         let iterations = iterations.ok_or(SaslError::ScramIterations)?;
         let (derive, sign, digest) = match self.hash {
-            Hash::Sha256 => (
+            ScramHash::Sha256 => (
                 pbkdf2::PBKDF2_HMAC_SHA256,
                 hmac::HMAC_SHA256,
                 &digest::SHA256,
             ),
-            Hash::Sha512 => (
+            ScramHash::Sha512 => (
                 pbkdf2::PBKDF2_HMAC_SHA512,
                 hmac::HMAC_SHA512,
                 &digest::SHA512,
@@ -278,7 +282,7 @@ mod tests {
     #[test]
     fn scram_matches_rfc_example() {
         // RFC 7677, section 3.
-        let scram = Scram::new(Hash::Sha256, "user", "rOprNGfwEbeRWgbNEkqO");
+        let scram = ScramClient::new(ScramHash::Sha256, "user", "rOprNGfwEbeRWgbNEkqO");
         assert_eq!(scram.first(), "n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let challenge = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                          s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
@@ -296,7 +300,7 @@ mod tests {
 
     #[test]
     fn rejects_invalid_challenges() {
-        let scram = Scram::new(Hash::Sha512, "a=b,c", "mine");
+        let scram = ScramClient::new(ScramHash::Sha512, "a=b,c", "mine");
         assert_eq!(scram.first(), "n,,n=a=3Db=2Cc,r=mine");
         for bad in [
             "",

@@ -40,15 +40,15 @@ use tokio::{
 
 use crate::{
     boxed,
-    cluster::{Partition, lock, topic_name},
-    compression::Method,
-    producer::{Message, batch},
+    cluster::{PartitionId, lock, topic_name},
+    compression::CompressionMethod,
+    producer::{ProducerMessage, batch},
     records,
 };
 
 /// A broker that listens on loopback until it is dropped.
 #[derive(Debug)]
-pub struct Broker {
+pub struct MockBroker {
     address: SocketAddr,
     state: Arc<Mutex<BrokerState>>,
     task: JoinHandle<()>,
@@ -60,7 +60,7 @@ struct BrokerState {
     /// The batches of each partition, as produced.
     topics: BTreeMap<Arc<str>, Vec<Vec<Bytes>>>,
     /// The committed offsets of the only group.
-    committed: HashMap<Partition, i64>,
+    committed: HashMap<PartitionId, i64>,
     member: Option<(StrBytes, Bytes)>,
     assignment: Bytes,
     /// The required credentials, if any.
@@ -71,7 +71,7 @@ struct BrokerState {
     rebalances: bool,
 }
 
-impl Broker {
+impl MockBroker {
     /// Starts a broker with these topics and partition counts.
     ///
     /// # Panics
@@ -116,27 +116,28 @@ impl Broker {
     /// # Panics
     /// If the partition does not exist.
     pub fn write(&self, topic: &str, number: i32, values: &[&str]) {
-        let messages = values.iter().map(|value| Message {
+        let messages = values.iter().map(|value| ProducerMessage {
             key: None,
             value: Bytes::copy_from_slice(value.as_bytes()),
             headers: Vec::new(),
         });
-        let messages: Vec<Message> = messages.collect();
-        let batch = batch(&messages, Method::default()).expect("failed to encode records");
+        let messages: Vec<ProducerMessage> = messages.collect();
+        let batch =
+            batch(&messages, CompressionMethod::default()).expect("failed to encode records");
         lock(&self.state).keep(&partition(topic, number), &batch);
     }
 
     /// Returns the committed offset of a partition.
     pub fn committed(&self, topic: &str, number: i32) -> Option<i64> {
         let topic = topic.into();
-        let partition = Partition { topic, number };
+        let partition = PartitionId { topic, number };
         lock(&self.state).committed.get(&partition).copied()
     }
 
     /// Sets the committed offset of a partition.
     pub fn commit(&self, topic: &str, number: i32, offset: i64) {
         let topic = topic.into();
-        let partition = Partition { topic, number };
+        let partition = PartitionId { topic, number };
         lock(&self.state).committed.insert(partition, offset);
     }
 
@@ -170,7 +171,7 @@ impl Broker {
     }
 }
 
-impl Drop for Broker {
+impl Drop for MockBroker {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -457,25 +458,25 @@ async fn respond(
     true
 }
 
-fn partition(topic: &str, number: i32) -> Partition {
+fn partition(topic: &str, number: i32) -> PartitionId {
     let topic = topic.into();
-    Partition { topic, number }
+    PartitionId { topic, number }
 }
 
 impl BrokerState {
-    fn batches(&self, partition: &Partition) -> &[Bytes] {
+    fn batches(&self, partition: &PartitionId) -> &[Bytes] {
         let number = usize::try_from(partition.number).unwrap_or(usize::MAX);
         let partitions = self.topics.get(&partition.topic);
         let batches = partitions.and_then(|partitions| partitions.get(number));
         batches.map_or(&[], Vec::as_slice)
     }
 
-    fn end(&self, partition: &Partition) -> i64 {
+    fn end(&self, partition: &PartitionId) -> i64 {
         self.batches(partition).last().map_or(0, end_of)
     }
 
     /// Returns the batches from the one that contains `offset` on.
-    fn from(&self, partition: &Partition, offset: i64) -> Bytes {
+    fn from(&self, partition: &PartitionId, offset: i64) -> Bytes {
         let batches = self.batches(partition).iter();
         let wanted = batches.filter(|batch| end_of(batch) > offset);
         wanted.cloned().collect::<Vec<Bytes>>().concat().into()
@@ -500,7 +501,7 @@ impl BrokerState {
         }
     }
 
-    fn keep(&mut self, partition: &Partition, batch: &[u8]) {
+    fn keep(&mut self, partition: &PartitionId, batch: &[u8]) {
         let end = self.end(partition);
         let mut batch = BytesMut::from(batch);
         batch[..8].copy_from_slice(&end.to_be_bytes());

@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::{BoxError, Error, Settings, dial::Stream, sasl};
+use crate::{BoxError, ClusterSettings, KafkaError, dial::Stream, sasl};
 
 /// Maximum response size. Brokers respect the request's limits, except for a single oversized
 /// batch.
@@ -28,7 +28,7 @@ pub(crate) enum WireError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
-    Broker(#[from] Error),
+    Broker(#[from] KafkaError),
     #[error("timed out after {0:?}")]
     Timeout(Duration),
     #[error("no response")]
@@ -57,12 +57,12 @@ pub(crate) enum WireError {
 #[derive(Debug)]
 pub struct BrokerClient {
     place: String,
-    settings: Arc<Settings>,
-    connection: Mutex<Option<Connection>>,
+    settings: Arc<ClusterSettings>,
+    connection: Mutex<Option<BrokerConnection>>,
 }
 
 /// An established, authenticated connection.
-pub(crate) struct Connection {
+pub(crate) struct BrokerConnection {
     stream: Stream,
     client: StrBytes,
     /// The broker's supported versions by API key.
@@ -77,7 +77,7 @@ pub(crate) struct Connection {
 
 impl BrokerClient {
     /// Creates a client for a `host:port`.
-    pub(crate) fn new(place: String, settings: Arc<Settings>) -> Self {
+    pub(crate) fn new(place: String, settings: Arc<ClusterSettings>) -> Self {
         Self {
             place,
             settings,
@@ -94,7 +94,7 @@ impl BrokerClient {
     ///
     /// # Errors
     /// If the request fails or exceeds the configured timeout.
-    pub async fn send<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
+    pub async fn send<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {
         self.send_with_timeout(request, self.settings.timeout).await
     }
 
@@ -106,16 +106,16 @@ impl BrokerClient {
         &self,
         request: &R,
         limit: Duration,
-    ) -> Result<R::Response, Error> {
+    ) -> Result<R::Response, KafkaError> {
         let answer = self.exchange(request, limit, true).await?;
-        answer.ok_or_else(|| Error::Broken(format!("no response from {}", self.place)))
+        answer.ok_or_else(|| KafkaError::Broken(format!("no response from {}", self.place)))
     }
 
     /// Sends a request that has no response.
     ///
     /// # Errors
     /// If sending fails.
-    pub async fn send_without_response<R: Request>(&self, request: &R) -> Result<(), Error> {
+    pub async fn send_without_response<R: Request>(&self, request: &R) -> Result<(), KafkaError> {
         let told = self.exchange(request, self.settings.timeout, false);
         told.await.map(drop)
     }
@@ -125,7 +125,7 @@ impl BrokerClient {
         request: &R,
         limit: Duration,
         is_answered: bool,
-    ) -> Result<Option<R::Response>, Error> {
+    ) -> Result<Option<R::Response>, KafkaError> {
         let mut slot = self.connection.lock().await;
         // Take the connection out of its slot during the exchange. If the caller is cancelled, the
         // connection is dropped and the next caller cannot read a stale response.
@@ -136,30 +136,30 @@ impl BrokerClient {
         };
         let exchanged = timeout(limit, connection.exchange(request, is_answered)).await;
         let answer = exchanged.unwrap_or(Err(WireError::Timeout(limit)));
-        let answer =
-            answer.map_err(|why| Error::Broken(format!("connection to {}: {why}", self.place)))?;
+        let answer = answer
+            .map_err(|why| KafkaError::Broken(format!("connection to {}: {why}", self.place)))?;
         *slot = Some(connection);
         Ok(answer)
     }
 
-    async fn connect(&self) -> Result<Connection, Error> {
+    async fn connect(&self) -> Result<BrokerConnection, KafkaError> {
         let limit = self.settings.timeout;
-        let connected = timeout(limit, Connection::open(&self.place, &self.settings)).await;
+        let connected = timeout(limit, BrokerConnection::open(&self.place, &self.settings)).await;
         connected.unwrap_or_else(|_| {
             let why = format!(
                 "failed to connect to {}: timed out after {limit:?}",
                 self.place
             );
-            Err(Error::Unreachable(why))
+            Err(KafkaError::Unreachable(why))
         })
     }
 }
 
-impl Connection {
-    async fn open(place: &str, settings: &Settings) -> Result<Self, Error> {
+impl BrokerConnection {
+    async fn open(place: &str, settings: &ClusterSettings) -> Result<Self, KafkaError> {
         let stream = settings.dialer.dial(place).await;
         let mut connection = Self {
-            stream: stream.map_err(|error| Error::Unreachable(error.to_string()))?,
+            stream: stream.map_err(|error| KafkaError::Unreachable(error.to_string()))?,
             client: StrBytes::from_string(settings.client_id.clone()),
             versions: HashMap::new(),
             number: 0,
@@ -168,11 +168,11 @@ impl Connection {
         };
         connection.fetch_versions().await.map_err(|why| {
             let hint = "check that it is a Kafka broker and whether it requires TLS";
-            Error::Unreachable(format!("failed to connect to {place}: {why} ({hint})"))
+            KafkaError::Unreachable(format!("failed to connect to {place}: {why} ({hint})"))
         })?;
         if let Some(sasl) = &settings.sasl {
             let greeted = sasl::authenticate(&mut connection, sasl, place).await;
-            greeted.map_err(|why| Error::Unauthenticated(format!("{place}: {why}")))?;
+            greeted.map_err(|why| KafkaError::Unauthenticated(format!("{place}: {why}")))?;
         }
         Ok(connection)
     }
@@ -184,7 +184,7 @@ impl Connection {
         let request = ApiVersionsRequest::default();
         let answer = self.exchange(&request, true).await?;
         let answer = answer.ok_or(WireError::NoResponse)?;
-        Error::check(answer.error_code)?;
+        KafkaError::check(answer.error_code)?;
         self.versions = answer
             .api_keys
             .iter()
@@ -196,7 +196,7 @@ impl Connection {
         Ok(())
     }
 
-    fn is_fresh(&self, settings: &Settings) -> bool {
+    fn is_fresh(&self, settings: &ClusterSettings) -> bool {
         self.used.elapsed() < settings.idle_timeout
             && self.until.is_none_or(|until| Instant::now() < until)
     }
@@ -289,9 +289,9 @@ fn latest(key: i16) -> i16 {
     }
 }
 
-impl std::fmt::Debug for Connection {
+impl std::fmt::Debug for BrokerConnection {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "Connection({})", self.number)
+        write!(formatter, "BrokerConnection({})", self.number)
     }
 }
 

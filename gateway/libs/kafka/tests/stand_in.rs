@@ -10,22 +10,22 @@ use std::{
 
 use bytes::Bytes;
 use kafka::{
-    ApiKey, Cluster, Error, Settings,
-    balance::Strategy,
-    cluster::{End, Partition, Topics},
-    compression::{Codec, Method},
-    consumer::{self, Fetch, Options, Reader, Wanted},
+    ApiKey, ClusterClient, ClusterSettings, KafkaError,
+    balance::AssignmentStrategy,
+    cluster::{PartitionEnd, PartitionId, TopicSelection},
+    compression::{CompressionCodec, CompressionMethod},
+    consumer::{self, ConsumerOptions, FetchLimits, RecordHandler, TopicSubscription},
     dial::{Dialer, Stream},
     groups,
-    producer::{self, Acks, Hasher, Message, Partitioner, Producer},
-    records::Read,
-    sasl::Sasl,
-    stand_in::Broker,
+    producer::{self, KeyHasher, Partitioner, Producer, ProducerMessage, RequiredAcks},
+    records::FetchedRecords,
+    sasl::SaslMechanism,
+    stand_in::MockBroker,
 };
 use tokio::{net::TcpStream, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-fn settings(broker: &Broker) -> Settings {
+fn settings(broker: &MockBroker) -> ClusterSettings {
     let dialer = Dialer::new(|place| {
         Box::pin(async move {
             let stream = TcpStream::connect(&place).await;
@@ -33,7 +33,7 @@ fn settings(broker: &Broker) -> Settings {
             Ok(Box::new(stream?) as Stream)
         })
     });
-    Settings {
+    ClusterSettings {
         brokers: vec![broker.place()],
         client_id: "test".to_owned(),
         dialer,
@@ -43,24 +43,24 @@ fn settings(broker: &Broker) -> Settings {
     }
 }
 
-fn producer(broker: &Broker, compression: Codec, acks: Acks) -> Producer {
-    let options = producer::Options {
+fn producer(broker: &MockBroker, compression: CompressionCodec, acks: RequiredAcks) -> Producer {
+    let options = producer::ProducerOptions {
         acks,
-        compression: Method {
+        compression: CompressionMethod {
             codec: compression,
             level: None,
         },
-        partitioner: Partitioner::Key(Hasher::Fnv),
+        partitioner: Partitioner::Key(KeyHasher::Fnv),
         timeout: Duration::from_secs(5),
         creates_topics: true,
         refresh_interval: Duration::from_secs(600),
         records_max: 2,
     };
-    Producer::new(Cluster::new(settings(broker)), options)
+    Producer::new(ClusterClient::new(settings(broker)), options)
 }
 
-fn message(key: Option<&str>, value: &str) -> Message {
-    Message {
+fn message(key: Option<&str>, value: &str) -> ProducerMessage {
+    ProducerMessage {
         key: key.map(|key| Bytes::copy_from_slice(key.as_bytes())),
         value: Bytes::copy_from_slice(value.as_bytes()),
         headers: vec![("a".to_owned(), Bytes::from_static(b"b"))],
@@ -75,13 +75,13 @@ struct RecordingHandler {
     assigned: Mutex<Vec<usize>>,
 }
 
-impl Reader for RecordingHandler {
-    fn assigned(&self, member: &str, partitions: &[Partition]) {
+impl RecordHandler for RecordingHandler {
+    fn assigned(&self, member: &str, partitions: &[PartitionId]) {
         assert_eq!(member, "member");
         self.assigned.lock().unwrap().push(partitions.len());
     }
 
-    async fn take(&self, read: Vec<(Partition, Read)>) {
+    async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {
         let mut values = self.values.lock().unwrap();
         for (partition, read) in read {
             let records = read.records.into_iter();
@@ -93,28 +93,28 @@ impl Reader for RecordingHandler {
         }
     }
 
-    fn committed(&self, partition: &Partition, next: i64) {
+    fn committed(&self, partition: &PartitionId, next: i64) {
         let mut committed = self.committed.lock().unwrap();
         committed.insert(partition.number, next);
     }
 }
 
-fn options(topic: &str) -> Options {
+fn options(topic: &str) -> ConsumerOptions {
     let wanted = topic.to_owned();
-    Options {
+    ConsumerOptions {
         group: "group".to_owned(),
         instance: None,
-        wanted: Wanted {
+        wanted: TopicSubscription {
             names: None,
             matches: Arc::new(move |name| name == wanted),
         },
-        strategies: vec![Strategy::Range],
+        strategies: vec![AssignmentStrategy::Range],
         session_timeout: Duration::from_secs(10),
         heartbeat_interval: Duration::from_millis(50),
         rebalance_timeout: Duration::from_secs(10),
         commit_interval: Duration::from_millis(50),
-        initial: End::Earliest,
-        fetch: Fetch {
+        initial: PartitionEnd::Earliest,
+        fetch: FetchLimits {
             bytes_min: 1,
             wait_max: Duration::from_millis(100),
             bytes_max: 1 << 20,
@@ -136,23 +136,23 @@ async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
 
 #[tokio::test]
 async fn produced_records_are_consumed_once_and_committed() {
-    let broker = Broker::start(&[("lines", 2), ("others", 1)]).await;
+    let broker = MockBroker::start(&[("lines", 2), ("others", 1)]).await;
     // The first record of the second partition was already consumed.
     broker.commit("lines", 1, 1);
     for codec in [
-        Codec::None,
-        Codec::Gzip,
-        Codec::Snappy,
-        Codec::Lz4,
-        Codec::Zstd,
+        CompressionCodec::None,
+        CompressionCodec::Gzip,
+        CompressionCodec::Snappy,
+        CompressionCodec::Lz4,
+        CompressionCodec::Zstd,
     ] {
-        let producer = producer(&broker, codec, Acks::All);
+        let producer = producer(&broker, codec, RequiredAcks::All);
         // FNV-1a maps "a" to partition 0 and "b" to partition 1.
         let messages = vec![message(Some("a"), "one"), message(Some("b"), "two")];
         producer.write("lines", messages).await.unwrap();
     }
     let (notes, stop) = (RecordingHandler::default(), CancellationToken::new());
-    let (cluster, options) = (Cluster::new(settings(&broker)), options("lines"));
+    let (cluster, options) = (ClusterClient::new(settings(&broker)), options("lines"));
     let reading = consumer::run(&cluster, &options, &notes, &stop);
     let acting = async {
         let count = |number| {
@@ -163,7 +163,7 @@ async fn produced_records_are_consumed_once_and_committed() {
         broker.rebalance();
         let shared_out = || notes.assigned.lock().unwrap().len() == 2;
         eventually("the rebalance", shared_out).await;
-        let late = producer(&broker, Codec::None, Acks::None);
+        let late = producer(&broker, CompressionCodec::None, RequiredAcks::None);
         late.write("lines", vec![message(Some("a"), "late")])
             .await
             .unwrap();
@@ -182,8 +182,8 @@ async fn produced_records_are_consumed_once_and_committed() {
 
 #[tokio::test]
 async fn produce_request_matches_wire_format() {
-    let broker = Broker::start(&[("t", 1)]).await;
-    let producer = producer(&broker, Codec::None, Acks::Leader);
+    let broker = MockBroker::start(&[("t", 1)]).await;
+    let producer = producer(&broker, CompressionCodec::None, RequiredAcks::Leader);
     producer.write("t", vec![message(None, "v")]).await.unwrap();
     let [request] = &broker.requests(ApiKey::Produce)[..] else {
         panic!("expected one request");
@@ -217,37 +217,40 @@ async fn produce_request_matches_wire_format() {
 
 #[tokio::test]
 async fn authenticates_each_connection() {
-    let broker = Broker::start(&[("t", 1)]).await;
+    let broker = MockBroker::start(&[("t", 1)]).await;
     broker.admit("me", "secret");
     let cluster = |password: &str| {
-        let sasl = Sasl::Plain {
+        let sasl = SaslMechanism::Plain {
             user: "me".to_owned(),
             password: password.to_owned(),
         };
-        Cluster::new(Settings {
+        ClusterClient::new(ClusterSettings {
             sasl: Some(sasl),
             ..settings(&broker)
         })
     };
-    let metadata = cluster("secret").metadata(Topics::All, false).await;
+    let metadata = cluster("secret").metadata(TopicSelection::All, false).await;
     assert_eq!(metadata.unwrap().topics.len(), 1);
-    let refused = cluster("other").metadata(Topics::All, false).await;
+    let refused = cluster("other").metadata(TopicSelection::All, false).await;
     let refused = refused.unwrap_err();
-    assert!(matches!(refused, Error::Unauthenticated(_)), "{refused}");
+    assert!(
+        matches!(refused, KafkaError::Unauthenticated(_)),
+        "{refused}"
+    );
     assert!(!refused.to_string().contains("other"), "{refused}");
 }
 
 #[tokio::test]
 async fn lists_groups_and_committed_offsets() {
-    let broker = Broker::start(&[("t", 2)]).await;
+    let broker = MockBroker::start(&[("t", 2)]).await;
     broker.commit("t", 1, 7);
-    let cluster = Cluster::new(settings(&broker));
+    let cluster = ClusterClient::new(settings(&broker));
     let client = cluster.client(&broker.place());
     let groups = groups::coordinated_by(&client, |name| name == "group")
         .await
         .unwrap();
     assert_eq!((groups.len(), groups[0].members), (1, 0));
-    let partitions = [0, 1].map(|number| Partition {
+    let partitions = [0, 1].map(|number| PartitionId {
         topic: "t".into(),
         number,
     });
@@ -266,8 +269,8 @@ async fn lists_groups_and_committed_offsets() {
 async fn non_kafka_server_error_has_a_hint() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let place = listener.local_addr().unwrap().to_string();
-    let broker = Broker::start(&[]).await;
-    let cluster = Cluster::new(Settings {
+    let broker = MockBroker::start(&[]).await;
+    let cluster = ClusterClient::new(ClusterSettings {
         brokers: vec![place.clone()],
         timeout: Duration::from_secs(2),
         ..settings(&broker)
@@ -278,7 +281,7 @@ async fn non_kafka_server_error_has_a_hint() {
         let _ = stream.read(&mut [0; 1024]).await;
         let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
     };
-    let (asked, ()) = tokio::join!(cluster.metadata(Topics::All, false), answering);
+    let (asked, ()) = tokio::join!(cluster.metadata(TopicSelection::All, false), answering);
     let error = asked.unwrap_err().to_string();
     assert!(error.contains(&place), "{error}");
     assert!(error.contains("whether it requires TLS"), "{error}");

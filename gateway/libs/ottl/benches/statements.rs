@@ -6,7 +6,9 @@
 use std::hint::black_box;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use ottl::{Client, Conditions, ErrorMode, Filter, Level, Statements};
+use ottl::{
+    ClientInfo, ConditionFilter, ConditionSequence, ContextLevel, ErrorMode, StatementSequence,
+};
 use protos::Signal;
 use protos::otlp::common::v1::any_value::Value;
 use protos::otlp::common::v1::{AnyValue, KeyValue};
@@ -79,7 +81,7 @@ fn body() -> Vec<u8> {
 }
 
 fn statements(criterion: &mut Criterion) {
-    let (body, client) = (body(), Client::default());
+    let (body, client) = (body(), ClientInfo::default());
     let mut group = criterion.benchmark_group("log records");
     group.throughput(Throughput::Elements(RECORDS));
 
@@ -92,18 +94,18 @@ fn statements(criterion: &mut Criterion) {
         r#"delete_key(attributes, "user_agent")"#,
     ];
     let none: [&str; 0] = [];
-    let level = Some(Level::Log);
+    let level = Some(ContextLevel::Log);
     let mode = ErrorMode::Propagate;
-    let statements = Statements::new(Signal::Logs, level, &texts, &none, mode, compile)
+    let statements = StatementSequence::new(Signal::Logs, level, &texts, &none, mode, compile)
         .expect("valid statements");
     group.bench_function("set, rename and delete two attributes", |bencher| {
         bencher.iter(|| statements.apply(black_box(&body), &client, &mut |_, _| {}));
     });
 
     let text = r#"severity_number < SEVERITY_NUMBER_WARN and attributes["env"] == "test""#;
-    let conditions =
-        Conditions::new(Signal::Logs, Level::Log, &[text], compile).expect("valid condition");
-    let filter = Filter::new(Signal::Logs, mode, vec![conditions]);
+    let conditions = ConditionSequence::new(Signal::Logs, ContextLevel::Log, &[text], compile)
+        .expect("valid condition");
+    let filter = ConditionFilter::new(Signal::Logs, mode, vec![conditions]);
     group.bench_function("drop half by severity and an attribute", |bencher| {
         bencher.iter(|| filter.remove(black_box(&body), &client, &mut |_, _| {}));
     });

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::path::hex;
-use crate::value::{Map, Time};
+use crate::value::{OrderedMap, Time};
 use crate::{EvalError, Value};
 
 fn expected(wanted: &str, found: &Value<'_>) -> EvalError {
@@ -52,7 +52,7 @@ pub(crate) fn duration(value: &Value<'_>) -> Result<i64, EvalError> {
     }
 }
 
-pub(crate) fn map<'v>(value: Value<'v>) -> Result<Map<'v>, EvalError> {
+pub(crate) fn map<'v>(value: Value<'v>) -> Result<OrderedMap<'v>, EvalError> {
     match value {
         Value::Map(map) => Ok(map),
         other => Err(expected("pcommon.Map", &other)),

@@ -4,39 +4,41 @@
 mod arguments;
 mod infer;
 
-use crate::context::{Context, Level};
+use crate::context::{ContextLevel, EvalContext};
 use crate::error::nearest;
-use crate::eval::{Condition, Expr, Scope};
-use crate::functions::{Call, Compile, Function, Functions, Run, known};
-use crate::path::{Key, Names, Path, resolve};
-use crate::tree::{self, Expression, Node, PathSegment};
-use crate::value::{Map, compare};
+use crate::eval::{Condition, EvalScope, Expr};
+use crate::functions::{
+    Compile, FunctionCall, FunctionImpl, FunctionRegistry, OttlFunction, known,
+};
+use crate::path::{PathKey, PathSyntax, ResolvedPath, resolve};
+use crate::tree::{self, Expression, PathSegment, SyntaxNode};
+use crate::value::{OrderedMap, compare};
 use crate::{CompileError, EvalError, Value, math, parser};
 
 pub(crate) use infer::{belongs, infer};
 
 /// An editor call and its `where` condition.
 #[derive(Clone, Debug)]
-pub(crate) struct Statement {
+pub(crate) struct CompiledStatement {
     pub(crate) text: String,
     pub(crate) condition: Condition,
-    pub(crate) editor: Call,
+    pub(crate) editor: FunctionCall,
 }
 
 /// The environment that a statement or condition is compiled for.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Target {
-    pub(crate) level: Level,
-    pub(crate) names: Names,
-    pub(crate) functions: Functions,
+pub(crate) struct CompileTarget {
+    pub(crate) level: ContextLevel,
+    pub(crate) names: PathSyntax,
+    pub(crate) functions: FunctionRegistry,
     pub(crate) compile: Compile,
 }
 
-impl Target {
-    pub(crate) fn statement(self, text: &str) -> Result<Statement, CompileError> {
+impl CompileTarget {
+    pub(crate) fn statement(self, text: &str) -> Result<CompiledStatement, CompileError> {
         let tree::Statement { editor, condition } = parser::statement(text)?;
         let mut compiler = self.compiler();
-        let Node::Call(call) = &editor.node else {
+        let SyntaxNode::Call(call) = &editor.node else {
             return Err(CompileError::new(
                 editor.at,
                 "expected an editor call, such as set(name, \"value\")",
@@ -52,7 +54,7 @@ impl Target {
             );
             return Err(CompileError::new(editor.at, message));
         }
-        Ok(Statement {
+        Ok(CompiledStatement {
             text: text.to_owned(),
             editor: compiler.call(editor.at, call)?,
             condition: match &condition {
@@ -79,47 +81,47 @@ impl Target {
     }
 }
 
-impl Statement {
+impl CompiledStatement {
     /// Runs the editor on the current item if it meets the condition.
-    pub(crate) fn apply(&self, context: &mut Context<'_>) -> Result<(), EvalError> {
+    pub(crate) fn apply(&self, context: &mut EvalContext<'_>) -> Result<(), EvalError> {
         let is_true = match &self.condition {
             Condition::Always(is_true) => *is_true,
-            condition => condition.is_true(Scope::of(context))?,
+            condition => condition.is_true(EvalScope::of(context))?,
         };
         match self.editor.function.run {
-            Run::Edit(edit) if is_true => edit(&self.editor.arguments, context),
+            FunctionImpl::Edit(edit) if is_true => edit(&self.editor.arguments, context),
             _ => Ok(()),
         }
     }
 }
 
 struct Compiler {
-    target: Target,
+    target: CompileTarget,
     /// Parameter names of the enclosing lambdas.
     locals: Vec<Vec<String>>,
 }
 
 /// The enum symbols available in a context.
-fn symbols(level: Level) -> Vec<(&'static str, i64)> {
+fn symbols(level: ContextLevel) -> Vec<(&'static str, i64)> {
     match level {
-        Level::Log => SEVERITIES.iter().copied().zip(0..).collect(),
-        Level::Span | Level::SpanEvent => KINDS
+        ContextLevel::Log => SEVERITIES.iter().copied().zip(0..).collect(),
+        ContextLevel::Span | ContextLevel::SpanEvent => KINDS
             .iter()
             .copied()
             .zip(0..)
             .chain(STATUSES.iter().copied().zip(0..))
             .collect(),
-        Level::Metric | Level::DataPoint => {
+        ContextLevel::Metric | ContextLevel::DataPoint => {
             let metric = TEMPORALITIES.iter().copied().zip(0..);
             let metric = metric.chain(TYPES.iter().copied().zip(0..));
-            let flags = if level == Level::DataPoint {
+            let flags = if level == ContextLevel::DataPoint {
                 FLAGS
             } else {
                 &[]
             };
             metric.chain(flags.iter().copied().zip(0..)).collect()
         }
-        Level::Resource | Level::Scope | Level::Exemplar => Vec::new(),
+        ContextLevel::Resource | ContextLevel::Scope | ContextLevel::Exemplar => Vec::new(),
     }
 }
 
@@ -183,7 +185,7 @@ fn unknown(what: &str, name: &str, meant: Option<&str>) -> String {
 }
 
 impl Compiler {
-    fn function(&self, name: &str) -> Option<&'static Function> {
+    fn function(&self, name: &str) -> Option<&'static OttlFunction> {
         let mut all = known(self.target.functions, self.target.level);
         all.find(|function| function.name == name)
     }
@@ -196,13 +198,13 @@ impl Compiler {
     fn value(&mut self, expression: &Expression) -> Result<Expr, CompileError> {
         let at = expression.at;
         let literal = match &expression.node {
-            Node::Nil => Value::Nil,
-            Node::Bool(value) => Value::Bool(*value),
-            Node::Int(number) => Value::Int(*number),
-            Node::Double(number) => Value::Double(*number),
-            Node::Text(text) => text.clone().into(),
-            Node::Bytes(bytes) => Value::Bytes(bytes.clone().into()),
-            Node::Name(name) => {
+            SyntaxNode::Nil => Value::Nil,
+            SyntaxNode::Bool(value) => Value::Bool(*value),
+            SyntaxNode::Int(number) => Value::Int(*number),
+            SyntaxNode::Double(number) => Value::Double(*number),
+            SyntaxNode::Text(text) => text.clone().into(),
+            SyntaxNode::Bytes(bytes) => Value::Bytes(bytes.clone().into()),
+            SyntaxNode::Name(name) => {
                 let symbols = symbols(self.target.level);
                 let found = symbols.iter().find(|(known, _)| known == name);
                 match found {
@@ -216,23 +218,23 @@ impl Compiler {
                     }
                 }
             }
-            Node::Path(segments) => return self.path(at, segments),
-            Node::Call(call) => {
+            SyntaxNode::Path(segments) => return self.path(at, segments),
+            SyntaxNode::Call(call) => {
                 let call = self.converter(at, call)?;
                 return Ok(Expr::Call(Box::new(call)));
             }
-            Node::List(values) => {
+            SyntaxNode::List(values) => {
                 let values = values.iter().map(|value| self.value(value));
                 return Ok(fold_list(values.collect::<Result<_, _>>()?));
             }
-            Node::Map(entries) => {
+            SyntaxNode::Map(entries) => {
                 let entries = entries.iter().map(|(key, value)| {
                     let value = self.value(value)?;
                     Ok((key.clone(), value))
                 });
                 return Ok(fold_map(entries.collect::<Result<_, CompileError>>()?));
             }
-            Node::Signed(is_minus, value) => {
+            SyntaxNode::Signed(is_minus, value) => {
                 let value = self.number(value)?;
                 return Ok(match (is_minus, value) {
                     (false, value) => value,
@@ -241,7 +243,7 @@ impl Compiler {
                     (true, value) => Expr::Minus(Box::new(value)),
                 });
             }
-            Node::Math(operator, left, right) => {
+            SyntaxNode::Math(operator, left, right) => {
                 let (left, right) = (self.number(left)?, self.number(right)?);
                 let known = match (&left, &right) {
                     (Expr::Literal(left), Expr::Literal(right)) => {
@@ -254,10 +256,13 @@ impl Compiler {
                     None => Expr::Math(*operator, Box::new((left, right))),
                 });
             }
-            Node::Lambda(..) => {
+            SyntaxNode::Lambda(..) => {
                 return Err(CompileError::new(at, "a lambda is not allowed here"));
             }
-            Node::Compare(..) | Node::Not(_) | Node::All(_) | Node::Any(_) => {
+            SyntaxNode::Compare(..)
+            | SyntaxNode::Not(_)
+            | SyntaxNode::All(_)
+            | SyntaxNode::Any(_) => {
                 return Err(CompileError::new(at, "expected a value, found a condition"));
             }
         };
@@ -267,12 +272,12 @@ impl Compiler {
     /// Compiles an operand of an arithmetic expression.
     fn number(&mut self, expression: &Expression) -> Result<Expr, CompileError> {
         match &expression.node {
-            Node::Nil
-            | Node::Bool(_)
-            | Node::Text(_)
-            | Node::Bytes(_)
-            | Node::List(_)
-            | Node::Map(_) => {
+            SyntaxNode::Nil
+            | SyntaxNode::Bool(_)
+            | SyntaxNode::Text(_)
+            | SyntaxNode::Bytes(_)
+            | SyntaxNode::List(_)
+            | SyntaxNode::Map(_) => {
                 let message = format!("{expression} is not a valid arithmetic operand");
                 Err(CompileError::new(expression.at, message))
             }
@@ -296,30 +301,34 @@ impl Compiler {
     }
 
     /// Compiles a path to a telemetry field.
-    fn place(&mut self, at: usize, segments: &[PathSegment]) -> Result<Path, CompileError> {
+    fn place(&mut self, at: usize, segments: &[PathSegment]) -> Result<ResolvedPath, CompileError> {
         let place = resolve(self.target.level, self.target.names, at, segments)?;
         let last = segments.last().map_or(&[][..], |segment| &segment.keys);
         let keys = self.keys(last)?;
-        Ok(Path { place, keys })
+        Ok(ResolvedPath { place, keys })
     }
 
-    fn keys(&mut self, keys: &[Expression]) -> Result<Vec<Key>, CompileError> {
+    fn keys(&mut self, keys: &[Expression]) -> Result<Vec<PathKey>, CompileError> {
         let keys = keys.iter().map(|key| {
             Ok(match self.value(key)? {
-                Expr::Literal(Value::Text(text)) => Key::Text(text.into_owned()),
-                Expr::Literal(Value::Int(index)) => Key::Index(index),
+                Expr::Literal(Value::Text(text)) => PathKey::Text(text.into_owned()),
+                Expr::Literal(Value::Int(index)) => PathKey::Index(index),
                 Expr::Literal(other) => {
                     let kind = other.type_name();
                     let message = format!("a key must be a string or an int, got {kind}");
                     return Err(CompileError::new(key.at, message));
                 }
-                value => Key::Value(value),
+                value => PathKey::Value(value),
             })
         });
         keys.collect()
     }
 
-    fn converter(&mut self, at: usize, call: &tree::CallExpression) -> Result<Call, CompileError> {
+    fn converter(
+        &mut self,
+        at: usize,
+        call: &tree::CallExpression,
+    ) -> Result<FunctionCall, CompileError> {
         if call
             .name
             .starts_with(|first: char| first.is_ascii_lowercase())
@@ -333,7 +342,11 @@ impl Compiler {
         self.call(at, call)
     }
 
-    fn call(&mut self, at: usize, call: &tree::CallExpression) -> Result<Call, CompileError> {
+    fn call(
+        &mut self,
+        at: usize,
+        call: &tree::CallExpression,
+    ) -> Result<FunctionCall, CompileError> {
         let name = &call.name;
         let Some(function) = self.function(name) else {
             let known = known(self.target.functions, self.target.level);
@@ -343,7 +356,7 @@ impl Compiler {
                 unknown("undefined function", name, meant),
             ));
         };
-        if let (Run::Edit(_), Some(key)) = (function.run, call.keys.first()) {
+        if let (FunctionImpl::Edit(_), Some(key)) = (function.run, call.keys.first()) {
             let message = format!("only paths and converters may be indexed, not {name}");
             return Err(CompileError::new(key.at, message));
         }
@@ -352,7 +365,7 @@ impl Compiler {
             check(&mut arguments, self.target.compile)
                 .map_err(|message| CompileError::new(at, message))?;
         }
-        Ok(Call {
+        Ok(FunctionCall {
             function,
             arguments,
             keys: self.keys(&call.keys)?,
@@ -363,12 +376,12 @@ impl Compiler {
     fn condition(&mut self, expression: &Expression) -> Result<Condition, CompileError> {
         let at = expression.at;
         Ok(match &expression.node {
-            Node::Bool(value) => Condition::Always(*value),
-            Node::Not(inner) => match self.condition(inner)? {
+            SyntaxNode::Bool(value) => Condition::Always(*value),
+            SyntaxNode::Not(inner) => match self.condition(inner)? {
                 Condition::Always(value) => Condition::Always(!value),
                 inner => Condition::Not(Box::new(inner)),
             },
-            Node::All(parts) => {
+            SyntaxNode::All(parts) => {
                 let mut parts = self.conditions(parts)?;
                 if parts
                     .iter()
@@ -383,7 +396,7 @@ impl Compiler {
                     _ => Condition::All(parts),
                 }
             }
-            Node::Any(parts) => {
+            SyntaxNode::Any(parts) => {
                 let mut parts = self.conditions(parts)?;
                 if parts
                     .iter()
@@ -398,13 +411,15 @@ impl Compiler {
                     _ => Condition::Any(parts),
                 }
             }
-            Node::Compare(how, left, right) => match (self.value(left)?, self.value(right)?) {
-                (Expr::Literal(left), Expr::Literal(right)) => {
-                    Condition::Always(compare(&left, *how, &right))
+            SyntaxNode::Compare(how, left, right) => {
+                match (self.value(left)?, self.value(right)?) {
+                    (Expr::Literal(left), Expr::Literal(right)) => {
+                        Condition::Always(compare(&left, *how, &right))
+                    }
+                    sides => Condition::Compare(*how, Box::new(sides)),
                 }
-                sides => Condition::Compare(*how, Box::new(sides)),
-            },
-            Node::Call(call) => Condition::Call(Box::new(self.converter(at, call)?)),
+            }
+            SyntaxNode::Call(call) => Condition::Call(Box::new(self.converter(at, call)?)),
             _ => {
                 let message = "expected a comparison or a converter that returns a boolean";
                 return Err(CompileError::new(at, message));
@@ -431,7 +446,7 @@ fn fold_map(entries: Vec<(String, Expr)>) -> Expr {
         .iter()
         .map(|(key, value)| Some((key.clone(), value.literal()?.clone())));
     match literals.collect::<Option<Vec<_>>>() {
-        Some(entries) => Expr::Literal(Map::from_iter(entries).into()),
+        Some(entries) => Expr::Literal(OrderedMap::from_iter(entries).into()),
         None => Expr::Map(entries),
     }
 }

@@ -8,11 +8,11 @@ use protos::{Fields, MetricKind, otlp::Message as _, otlp::metrics::v1::Metric, 
 
 use crate::EvalError;
 use crate::record::EncodedRecord;
-use crate::value::Map;
+use crate::value::OrderedMap;
 
 /// An OTTL context: the kind of item that statements run on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Level {
+pub enum ContextLevel {
     /// A resource.
     Resource,
     /// An instrumentation scope.
@@ -31,7 +31,7 @@ pub enum Level {
     Exemplar,
 }
 
-impl Level {
+impl ContextLevel {
     /// All contexts, outermost first.
     pub const ALL: [Self; 8] = [
         Self::Resource,
@@ -61,7 +61,7 @@ impl Level {
 
 /// A message that paths can refer to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Frame {
+pub(crate) enum ContextFrame {
     /// `ResourceLogs`, `ResourceMetrics` or `ResourceSpans`, without its resource and scopes.
     ResourceEntry,
     Resource,
@@ -81,7 +81,7 @@ const FRAMES: usize = 8;
 
 /// The sender of a request, exposed by the `otelcol` paths.
 #[derive(Clone, Debug, Default)]
-pub struct Client {
+pub struct ClientInfo {
     /// The client's IP address.
     pub address: Option<IpAddr>,
     /// Request headers that the receiver retained.
@@ -92,30 +92,30 @@ pub struct Client {
 
 /// The current item and its enclosing messages.
 #[derive(Debug)]
-pub(crate) struct Context<'a> {
+pub(crate) struct EvalContext<'a> {
     frames: [EncodedRecord<'a>; FRAMES],
     /// The type of the current metric.
     pub(crate) kind: Option<MetricKind>,
     /// The index of the current span event.
     pub(crate) index: Option<i64>,
     /// The `cache` map, which is reset for each item.
-    pub(crate) cache: Map<'static>,
+    pub(crate) cache: OrderedMap<'static>,
     /// Metrics that statements have added to the current scope.
     pub(crate) added: VecDeque<Vec<u8>>,
     /// How many more metrics may be added to the current scope.
     pub(crate) addable: usize,
-    pub(crate) client: &'a Client,
+    pub(crate) client: &'a ClientInfo,
     /// Scratch buffer for encoding values.
     pub(crate) memory: Vec<u8>,
 }
 
-impl<'a> Context<'a> {
-    pub(crate) fn new(client: &'a Client) -> Self {
+impl<'a> EvalContext<'a> {
+    pub(crate) fn new(client: &'a ClientInfo) -> Self {
         Self {
             frames: Default::default(),
             kind: None,
             index: None,
-            cache: Map::default(),
+            cache: OrderedMap::default(),
             added: VecDeque::new(),
             addable: 0,
             client,
@@ -123,11 +123,11 @@ impl<'a> Context<'a> {
         }
     }
 
-    pub(crate) fn frame(&self, frame: Frame) -> &EncodedRecord<'a> {
+    pub(crate) fn frame(&self, frame: ContextFrame) -> &EncodedRecord<'a> {
         &self.frames[frame as usize]
     }
 
-    pub(crate) fn frame_mut(&mut self, frame: Frame) -> &mut EncodedRecord<'a> {
+    pub(crate) fn frame_mut(&mut self, frame: ContextFrame) -> &mut EncodedRecord<'a> {
         &mut self.frames[frame as usize]
     }
 
@@ -144,21 +144,21 @@ impl<'a> Context<'a> {
         let bytes = Cow::Owned(metric.encode_to_vec());
         let data = data_of(&bytes);
         self.kind = data.as_ref().map(|(kind, _)| *kind);
-        self.frame_mut(Frame::Data)
+        self.frame_mut(ContextFrame::Data)
             .reset(data.map_or_else(Cow::default, |(_, data)| data));
-        let item = self.frame_mut(Frame::Item);
+        let item = self.frame_mut(ContextFrame::Item);
         item.reset(bytes);
         item.touch();
     }
 
     /// Appends the encoded current metric to `out`.
     pub(crate) fn write_metric(&self, out: &mut Vec<u8>) {
-        let item = self.frame(Frame::Item);
+        let item = self.frame(ContextFrame::Item);
         let is_data = |field: u32| MetricKind::from_field(field).is_some();
         let number = self.kind.map_or(u32::MAX, data_field);
         item.encode(out, |field| field < number && !is_data(field));
         if self.kind.is_some() {
-            write::bytes(out, number, &self.frame(Frame::Data).encoded());
+            write::bytes(out, number, &self.frame(ContextFrame::Data).encoded());
         }
         item.encode(out, |field| field > number && !is_data(field));
     }

@@ -2,25 +2,25 @@
 
 use std::borrow::Cow;
 
-use crate::context::Context;
-use crate::functions::Call;
-use crate::path::{Key, Path, pick};
+use crate::context::EvalContext;
+use crate::functions::FunctionCall;
+use crate::path::{PathKey, ResolvedPath, pick};
 use crate::tree::{ArithmeticOperator, ComparisonOperator};
-use crate::value::{Map, compare};
+use crate::value::{OrderedMap, compare};
 use crate::{EvalError, Value, math};
 
 /// An expression that yields a value.
 #[derive(Clone, Debug)]
 pub(crate) enum Expr {
     Literal(Value<'static>),
-    Path(Box<Path>),
-    Call(Box<Call>),
+    Path(Box<ResolvedPath>),
+    Call(Box<FunctionCall>),
     List(Vec<Self>),
     Map(Vec<(String, Self)>),
     Math(ArithmeticOperator, Box<(Self, Self)>),
     Minus(Box<Self>),
     /// A lambda parameter and the keys that index it.
-    Local(String, Vec<Key>),
+    Local(String, Vec<PathKey>),
     Condition(Box<Condition>),
 }
 
@@ -33,13 +33,13 @@ pub(crate) enum Condition {
     Any(Vec<Self>),
     Compare(ComparisonOperator, Box<(Expr, Expr)>),
     /// A converter that returns a boolean.
-    Call(Box<Call>),
+    Call(Box<FunctionCall>),
 }
 
 /// The environment of an evaluation.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Scope<'v> {
-    pub(crate) context: &'v Context<'v>,
+pub(crate) struct EvalScope<'v> {
+    pub(crate) context: &'v EvalContext<'v>,
     locals: Option<&'v LambdaLocals<'v>>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Lambda {
 impl Lambda {
     pub(crate) fn call(
         &self,
-        scope: Scope<'_>,
+        scope: EvalScope<'_>,
         arguments: &[Value<'_>],
     ) -> Result<Value<'static>, EvalError> {
         let locals = LambdaLocals {
@@ -69,7 +69,7 @@ impl Lambda {
             values: arguments,
             outer: scope.locals,
         };
-        let scope = Scope {
+        let scope = EvalScope {
             context: scope.context,
             locals: Some(&locals),
         };
@@ -79,7 +79,7 @@ impl Lambda {
     /// Calls a lambda that must return a boolean.
     pub(crate) fn test(
         &self,
-        scope: Scope<'_>,
+        scope: EvalScope<'_>,
         arguments: &[Value<'_>],
     ) -> Result<bool, EvalError> {
         match self.call(scope, arguments)? {
@@ -92,8 +92,8 @@ impl Lambda {
     }
 }
 
-impl<'v> Scope<'v> {
-    pub(crate) fn of(context: &'v Context<'_>) -> Self {
+impl<'v> EvalScope<'v> {
+    pub(crate) fn of(context: &'v EvalContext<'_>) -> Self {
         Self {
             context,
             locals: None,
@@ -113,7 +113,7 @@ impl<'v> Scope<'v> {
 }
 
 impl Expr {
-    pub(crate) fn get<'v>(&'v self, scope: Scope<'v>) -> Result<Value<'v>, EvalError> {
+    pub(crate) fn get<'v>(&'v self, scope: EvalScope<'v>) -> Result<Value<'v>, EvalError> {
         Ok(match self {
             Self::Literal(value) => value.borrowed(),
             Self::Path(path) => return path.get(scope),
@@ -127,7 +127,7 @@ impl Expr {
                     let key: Cow<'_, str> = key.into();
                     Ok((key, value.get(scope)?))
                 });
-                Value::Map(entries.collect::<Result<Map<'_>, EvalError>>()?)
+                Value::Map(entries.collect::<Result<OrderedMap<'_>, EvalError>>()?)
             }
             Self::Math(operator, operands) => {
                 let (left, right) = &**operands;
@@ -160,7 +160,7 @@ impl Expr {
 }
 
 impl Condition {
-    pub(crate) fn is_true(&self, scope: Scope<'_>) -> Result<bool, EvalError> {
+    pub(crate) fn is_true(&self, scope: EvalScope<'_>) -> Result<bool, EvalError> {
         match self {
             Self::Always(value) => Ok(*value),
             Self::Not(condition) => condition.is_true(scope).map(|is_true| !is_true),

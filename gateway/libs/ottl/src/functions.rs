@@ -27,12 +27,12 @@ use std::sync::Arc;
 
 use regex::Regex;
 
-use crate::context::{Context, Level};
-use crate::eval::{Expr, Lambda, Scope};
-use crate::path::{Key, Path, pick};
+use crate::context::{ContextLevel, EvalContext};
+use crate::eval::{EvalScope, Expr, Lambda};
+use crate::path::{PathKey, ResolvedPath, pick};
 use crate::{EvalError, RegexError, Value};
 
-pub(crate) use inputs::Inputs;
+pub(crate) use inputs::FunctionInputs;
 pub use parse::{csv_fields, split_pairs};
 pub(crate) use replace::Glob;
 pub use time::parse_duration;
@@ -41,42 +41,42 @@ pub use time::parse_duration;
 pub type Compile = fn(&str) -> Result<Regex, RegexError>;
 
 /// A function that statements can call.
-pub(crate) struct Function {
+pub(crate) struct OttlFunction {
     pub(crate) name: &'static str,
-    pub(crate) parameters: &'static [Parameter],
-    pub(crate) run: Run,
+    pub(crate) parameters: &'static [FunctionParameter],
+    pub(crate) run: FunctionImpl,
     /// Validation beyond the argument types. It may replace arguments with precomputed forms.
     pub(crate) check: Option<Check>,
 }
 
 /// Validates arguments at compile time.
-pub(crate) type Check = fn(&mut [Argument], Compile) -> Result<(), String>;
-pub(crate) type Convert = for<'v> fn(Inputs<'v>) -> Result<Value<'v>, EvalError>;
-pub(crate) type Edit = fn(&[Argument], &mut Context<'_>) -> Result<(), EvalError>;
+pub(crate) type Check = fn(&mut [CompiledArgument], Compile) -> Result<(), String>;
+pub(crate) type Convert = for<'v> fn(FunctionInputs<'v>) -> Result<Value<'v>, EvalError>;
+pub(crate) type Edit = fn(&[CompiledArgument], &mut EvalContext<'_>) -> Result<(), EvalError>;
 
 #[derive(Clone, Copy)]
-pub(crate) enum Run {
+pub(crate) enum FunctionImpl {
     Convert(Convert),
     Edit(Edit),
 }
 
-impl fmt::Debug for Function {
+impl fmt::Debug for OttlFunction {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.name)
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Parameter {
+pub(crate) struct FunctionParameter {
     pub(crate) name: &'static str,
-    pub(crate) kind: Kind,
+    pub(crate) kind: ParameterKind,
     pub(crate) is_optional: bool,
 }
 
 /// The type of a parameter. Literals are checked at compile time, and other expressions at run
 /// time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ParameterKind {
     Any,
     Text,
     TextLike,
@@ -112,16 +112,16 @@ pub(crate) enum Kind {
     Lambda(usize),
 }
 
-pub(crate) const fn required(name: &'static str, kind: Kind) -> Parameter {
-    Parameter {
+pub(crate) const fn required(name: &'static str, kind: ParameterKind) -> FunctionParameter {
+    FunctionParameter {
         name,
         kind,
         is_optional: false,
     }
 }
 
-pub(crate) const fn optional(name: &'static str, kind: Kind) -> Parameter {
-    Parameter {
+pub(crate) const fn optional(name: &'static str, kind: ParameterKind) -> FunctionParameter {
+    FunctionParameter {
         name,
         kind,
         is_optional: true,
@@ -130,31 +130,31 @@ pub(crate) const fn optional(name: &'static str, kind: Kind) -> Parameter {
 
 pub(crate) const fn converter(
     name: &'static str,
-    parameters: &'static [Parameter],
+    parameters: &'static [FunctionParameter],
     run: Convert,
-) -> Function {
-    Function {
+) -> OttlFunction {
+    OttlFunction {
         name,
         parameters,
-        run: Run::Convert(run),
+        run: FunctionImpl::Convert(run),
         check: None,
     }
 }
 
 pub(crate) const fn editor(
     name: &'static str,
-    parameters: &'static [Parameter],
+    parameters: &'static [FunctionParameter],
     run: Edit,
-) -> Function {
-    Function {
+) -> OttlFunction {
+    OttlFunction {
         name,
         parameters,
-        run: Run::Edit(run),
+        run: FunctionImpl::Edit(run),
         check: None,
     }
 }
 
-impl Function {
+impl OttlFunction {
     pub(crate) const fn checked(self, check: Check) -> Self {
         Self {
             check: Some(check),
@@ -163,30 +163,30 @@ impl Function {
     }
 
     pub(crate) const fn is_editor(&self) -> bool {
-        matches!(self.run, Run::Edit(_))
+        matches!(self.run, FunctionImpl::Edit(_))
     }
 }
 
 /// A compiled argument.
 #[derive(Clone, Debug)]
-pub(crate) enum Argument {
+pub(crate) enum CompiledArgument {
     Absent,
     Value(Expr),
     List(Vec<Expr>),
-    Path(Path),
+    Path(ResolvedPath),
     /// A literal regular expression.
     Pattern(Regex),
     /// A regular expression that is computed for each item.
     PatternOf(Expr, Compile),
     Glob(Glob),
     GlobOf(Expr),
-    Function(&'static Function),
+    Function(&'static OttlFunction),
     Lambda(Lambda),
     /// A value that the function precomputed from a literal argument.
     Ready(Arc<dyn Any + Send + Sync>),
 }
 
-impl Argument {
+impl CompiledArgument {
     fn ready(value: impl Any + Send + Sync) -> Self {
         Self::Ready(Arc::new(value))
     }
@@ -194,18 +194,18 @@ impl Argument {
 
 /// A function call, and the keys that index its result.
 #[derive(Clone, Debug)]
-pub(crate) struct Call {
-    pub(crate) function: &'static Function,
-    pub(crate) arguments: Vec<Argument>,
-    pub(crate) keys: Vec<Key>,
+pub(crate) struct FunctionCall {
+    pub(crate) function: &'static OttlFunction,
+    pub(crate) arguments: Vec<CompiledArgument>,
+    pub(crate) keys: Vec<PathKey>,
 }
 
-impl Call {
-    pub(crate) fn get<'v>(&'v self, scope: Scope<'v>) -> Result<Value<'v>, EvalError> {
-        let Run::Convert(run) = self.function.run else {
+impl FunctionCall {
+    pub(crate) fn get<'v>(&'v self, scope: EvalScope<'v>) -> Result<Value<'v>, EvalError> {
+        let FunctionImpl::Convert(run) = self.function.run else {
             return Err(EvalError::new("an editor does not return a value"));
         };
-        let value = run(Inputs::new(&self.arguments, scope))?;
+        let value = run(FunctionInputs::new(&self.arguments, scope))?;
         match &*self.keys {
             [] => Ok(value),
             keys => pick(value, keys, scope, true),
@@ -214,7 +214,7 @@ impl Call {
 }
 
 /// Returns an argument if it is a string literal.
-pub(crate) fn literal_text(arguments: &[Argument], index: usize) -> Option<&str> {
+pub(crate) fn literal_text(arguments: &[CompiledArgument], index: usize) -> Option<&str> {
     match written(arguments, index)? {
         Value::Text(text) => Some(text),
         _ => None,
@@ -222,24 +222,24 @@ pub(crate) fn literal_text(arguments: &[Argument], index: usize) -> Option<&str>
 }
 
 /// Returns an argument if it is a literal.
-pub(crate) fn written(arguments: &[Argument], index: usize) -> Option<&Value<'static>> {
+pub(crate) fn written(arguments: &[CompiledArgument], index: usize) -> Option<&Value<'static>> {
     match arguments.get(index)? {
-        Argument::Value(value) => value.literal(),
+        CompiledArgument::Value(value) => value.literal(),
         _ => None,
     }
 }
 
 /// Returns the value that was precomputed for an argument.
-pub(crate) fn ready<T: Any>(arguments: &[Argument], index: usize) -> Option<&T> {
+pub(crate) fn ready<T: Any>(arguments: &[CompiledArgument], index: usize) -> Option<&T> {
     match arguments.get(index)? {
-        Argument::Ready(value) => value.downcast_ref(),
+        CompiledArgument::Ready(value) => value.downcast_ref(),
         _ => None,
     }
 }
 
 /// A set of available functions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Functions {
+pub(crate) enum FunctionRegistry {
     /// The functions of the transform processor.
     Transform,
     /// Converters only, for conditions.
@@ -249,7 +249,7 @@ pub(crate) enum Functions {
 }
 
 /// Functions available in every context.
-const COMMON: &[&[Function]] = &[
+const COMMON: &[&[OttlFunction]] = &[
     editors::TABLE,
     append::TABLE,
     flatten::TABLE,
@@ -270,21 +270,23 @@ const COMMON: &[&[Function]] = &[
 
 /// The functions available in the context `level`.
 pub(crate) fn known(
-    functions: Functions,
-    level: Level,
-) -> impl Iterator<Item = &'static Function> + Clone {
-    let own: &[&[Function]] = match (functions, level) {
-        (Functions::Transform, Level::Log) => &[security::TABLE],
-        (Functions::Transform, Level::Span) => &[semconv::SPAN, semconv::EDITORS],
-        (Functions::Conditions, Level::Span) => &[semconv::SPAN],
-        (Functions::Measures, Level::Span) => &[semconv::SPAN, semconv::COUNTS],
-        (Functions::Transform, Level::Metric) => metrics::METRIC,
-        (Functions::Transform, Level::DataPoint) => metrics::DATA_POINT,
-        (Functions::Conditions | Functions::Measures, Level::Metric) => &[metrics::CONDITIONS],
+    functions: FunctionRegistry,
+    level: ContextLevel,
+) -> impl Iterator<Item = &'static OttlFunction> + Clone {
+    let own: &[&[OttlFunction]] = match (functions, level) {
+        (FunctionRegistry::Transform, ContextLevel::Log) => &[security::TABLE],
+        (FunctionRegistry::Transform, ContextLevel::Span) => &[semconv::SPAN, semconv::EDITORS],
+        (FunctionRegistry::Conditions, ContextLevel::Span) => &[semconv::SPAN],
+        (FunctionRegistry::Measures, ContextLevel::Span) => &[semconv::SPAN, semconv::COUNTS],
+        (FunctionRegistry::Transform, ContextLevel::Metric) => metrics::METRIC,
+        (FunctionRegistry::Transform, ContextLevel::DataPoint) => metrics::DATA_POINT,
+        (FunctionRegistry::Conditions | FunctionRegistry::Measures, ContextLevel::Metric) => {
+            &[metrics::CONDITIONS]
+        }
         _ => &[],
     };
     let all = COMMON.iter().chain(own).flat_map(|table| table.iter());
-    all.filter(move |function| functions == Functions::Transform || !function.is_editor())
+    all.filter(move |function| functions == FunctionRegistry::Transform || !function.is_editor())
 }
 
 #[cfg(test)]

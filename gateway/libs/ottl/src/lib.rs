@@ -32,12 +32,14 @@ mod value;
 mod walk;
 
 pub use clock::{now, set_clock};
-pub use context::{Client, Level};
+pub use context::{ClientInfo, ContextLevel};
 pub use error::{CompileError, EvalError, RegexError, TimeFormatError, TimeParseError};
 pub use functions::{Compile, csv_fields, parse_duration, split_pairs};
-pub use measure::{AttributeLevel, Item, Measure, Number, measure};
+pub use measure::{AttributeLevel, MeasuredItem, MeasuredNumber, NumericExpressions, measure};
 pub use parser::{NESTING_MAX, STATEMENT_BYTES_MAX};
-pub use program::{Conditions, ErrorMode, Filter, Report, StatementError, Statements};
-pub use strftime::Format as TimeFormat;
+pub use program::{
+    ConditionFilter, ConditionSequence, ErrorMode, Report, StatementError, StatementSequence,
+};
+pub use strftime::TimeFormat;
 
 pub(crate) use value::Value;

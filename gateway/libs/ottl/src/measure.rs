@@ -2,19 +2,19 @@
 
 use protos::{Attribute, AttributeValue, MetricKind, Signal};
 
-use crate::compile::{Target, belongs};
-use crate::context::{Client, Context, Frame, Level};
-use crate::eval::{Condition, Expr, Scope};
-use crate::functions::{Compile, Functions};
-use crate::path::Names;
+use crate::compile::{CompileTarget, belongs};
+use crate::context::{ClientInfo, ContextFrame, ContextLevel, EvalContext};
+use crate::eval::{Condition, EvalScope, Expr};
+use crate::functions::{Compile, FunctionRegistry};
+use crate::path::PathSyntax;
 use crate::program::{ErrorMode, Report, StatementError, keep, matches_any, read};
-use crate::walk::{Visitor, walk};
+use crate::walk::{ItemVisitor, walk};
 use crate::{CompileError, EvalError, Value};
 
 /// Numeric expressions, evaluated for the items of one context that meet any of the conditions.
 #[derive(Clone, Debug)]
-pub struct Measure {
-    level: Level,
+pub struct NumericExpressions {
+    level: ContextLevel,
     /// If empty, every item matches.
     conditions: Vec<(String, Condition)>,
     values: Vec<(String, Expr)>,
@@ -22,14 +22,14 @@ pub struct Measure {
 
 /// The result of an expression.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Number {
+pub enum MeasuredNumber {
     /// An integer.
     Int(i64),
     /// A floating-point number.
     Double(f64),
 }
 
-impl Number {
+impl MeasuredNumber {
     /// Converts the number to a float.
     #[must_use]
     pub fn to_f64(self) -> f64 {
@@ -53,32 +53,32 @@ pub enum AttributeLevel {
 
 /// The item that was measured.
 #[derive(Clone, Copy, Debug)]
-pub struct Item<'v> {
-    level: Level,
-    context: &'v Context<'v>,
+pub struct MeasuredItem<'v> {
+    level: ContextLevel,
+    context: &'v EvalContext<'v>,
 }
 
-impl<'v> Item<'v> {
-    fn frame(self) -> Frame {
+impl<'v> MeasuredItem<'v> {
+    fn frame(self) -> ContextFrame {
         match self.level {
-            Level::SpanEvent | Level::DataPoint => Frame::Part,
-            _ => Frame::Item,
+            ContextLevel::SpanEvent | ContextLevel::DataPoint => ContextFrame::Part,
+            _ => ContextFrame::Item,
         }
     }
 
     /// The attributes of the item, its scope or its resource.
     pub fn attributes(self, around: AttributeLevel) -> impl Iterator<Item = Attribute<'v>> {
         let (frame, number) = match around {
-            AttributeLevel::Resource => (Frame::Resource, 1),
-            AttributeLevel::Scope => (Frame::Scope, 3),
+            AttributeLevel::Resource => (ContextFrame::Resource, 1),
+            AttributeLevel::Scope => (ContextFrame::Scope, 3),
             AttributeLevel::Item => {
                 let number = match (self.level, self.context.kind) {
-                    (Level::Log, _) => 6,
-                    (Level::Span, _) => 9,
-                    (Level::SpanEvent, _) => 3,
-                    (Level::DataPoint, Some(MetricKind::Histogram)) => 9,
-                    (Level::DataPoint, Some(MetricKind::ExponentialHistogram)) => 1,
-                    (Level::DataPoint, _) => 7,
+                    (ContextLevel::Log, _) => 6,
+                    (ContextLevel::Span, _) => 9,
+                    (ContextLevel::SpanEvent, _) => 3,
+                    (ContextLevel::DataPoint, Some(MetricKind::Histogram)) => 9,
+                    (ContextLevel::DataPoint, Some(MetricKind::ExponentialHistogram)) => 1,
+                    (ContextLevel::DataPoint, _) => 7,
                     // A metric has no attributes.
                     _ => u32::MAX,
                 };
@@ -100,9 +100,9 @@ impl<'v> Item<'v> {
     pub fn times(self) -> [u64; 2] {
         let record = self.context.frame(self.frame());
         match self.level {
-            Level::Span => [record.number(7), record.number(8)],
-            Level::DataPoint => [record.number(3); 2],
-            Level::Log | Level::SpanEvent => [record.number(1); 2],
+            ContextLevel::Span => [record.number(7), record.number(8)],
+            ContextLevel::DataPoint => [record.number(3); 2],
+            ContextLevel::Log | ContextLevel::SpanEvent => [record.number(1); 2],
             _ => [0; 2],
         }
     }
@@ -116,14 +116,14 @@ struct ValueError<'m> {
     source: EvalError,
 }
 
-impl Measure {
+impl NumericExpressions {
     /// Compiles conditions and numeric expressions for the context `level`.
     ///
     /// # Errors
     /// Returns every invalid condition and expression.
     pub fn new(
         signal: Signal,
-        level: Level,
+        level: ContextLevel,
         conditions: &[impl AsRef<str>],
         values: &[impl AsRef<str>],
         compile: Compile,
@@ -133,10 +133,10 @@ impl Measure {
             let text = String::new();
             return Err(vec![StatementError { text, error }]);
         }
-        let target = Target {
+        let target = CompileTarget {
             level,
-            names: Names::Short,
-            functions: Functions::Measures,
+            names: PathSyntax::Short,
+            functions: FunctionRegistry::Measures,
             compile,
         };
         let mut wrong = Vec::new();
@@ -164,13 +164,16 @@ impl Measure {
     }
 
     /// Evaluates the expressions. Returns `None` if the item is to be skipped.
-    fn numbers(&self, context: &Context<'_>) -> Result<Option<Vec<Number>>, ValueError<'_>> {
+    fn numbers(
+        &self,
+        context: &EvalContext<'_>,
+    ) -> Result<Option<Vec<MeasuredNumber>>, ValueError<'_>> {
         let mut numbers = Vec::with_capacity(self.values.len());
         for (text, value) in &self.values {
             let fail = |source| ValueError { text, source };
-            numbers.push(match value.get(Scope::of(context)).map_err(fail)? {
-                Value::Int(number) => Number::Int(number),
-                Value::Double(number) => Number::Double(number),
+            numbers.push(match value.get(EvalScope::of(context)).map_err(fail)? {
+                Value::Int(number) => MeasuredNumber::Int(number),
+                Value::Double(number) => MeasuredNumber::Double(number),
                 // A missing value skips the item.
                 Value::Nil => return Ok(None),
                 other => {
@@ -192,11 +195,11 @@ impl Measure {
 pub fn measure(
     signal: Signal,
     body: &[u8],
-    client: &Client,
-    measures: &[Measure],
+    client: &ClientInfo,
+    measures: &[NumericExpressions],
     mode: ErrorMode,
     report: Report<'_>,
-    take: &mut dyn FnMut(usize, Item<'_>, &[Number]),
+    take: &mut dyn FnMut(usize, MeasuredItem<'_>, &[MeasuredNumber]),
 ) -> Result<(), EvalError> {
     let mut all = MeasureVisitor {
         measures,
@@ -208,14 +211,14 @@ pub fn measure(
 }
 
 struct MeasureVisitor<'m, 'r> {
-    measures: &'m [Measure],
+    measures: &'m [NumericExpressions],
     mode: ErrorMode,
     report: Report<'r>,
-    take: &'r mut dyn FnMut(usize, Item<'_>, &[Number]),
+    take: &'r mut dyn FnMut(usize, MeasuredItem<'_>, &[MeasuredNumber]),
 }
 
-impl Visitor for MeasureVisitor<'_, '_> {
-    fn wants(&self, level: Level) -> bool {
+impl ItemVisitor for MeasureVisitor<'_, '_> {
+    fn wants(&self, level: ContextLevel) -> bool {
         self.measures.iter().any(|measure| measure.level == level)
     }
 
@@ -223,7 +226,11 @@ impl Visitor for MeasureVisitor<'_, '_> {
         false
     }
 
-    fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, EvalError> {
+    fn visit(
+        &mut self,
+        level: ContextLevel,
+        context: &mut EvalContext<'_>,
+    ) -> Result<bool, EvalError> {
         let measures = self.measures.iter().enumerate();
         for (place, measure) in measures.filter(|(_, measure)| measure.level == level) {
             let conditions = &measure.conditions;
@@ -232,7 +239,7 @@ impl Visitor for MeasureVisitor<'_, '_> {
                 continue;
             }
             match measure.numbers(context) {
-                Ok(Some(numbers)) => (self.take)(place, Item { level, context }, &numbers),
+                Ok(Some(numbers)) => (self.take)(place, MeasuredItem { level, context }, &numbers),
                 Ok(None) => {}
                 Err(ValueError { text, source }) => match self.mode {
                     ErrorMode::Propagate => {
@@ -292,7 +299,7 @@ mod tests {
         conditions: &[&str],
         values: &[&str],
         mode: ErrorMode,
-    ) -> (Vec<Vec<Number>>, usize, bool) {
+    ) -> (Vec<Vec<MeasuredNumber>>, usize, bool) {
         let record = |n| LogRecord {
             attributes: vec![attribute("n", n)],
             ..LogRecord::default()
@@ -306,18 +313,20 @@ mod tests {
                 ..ResourceLogs::default()
             }],
         };
-        let measure = Measure::new(Signal::Logs, Level::Log, conditions, values, compile).unwrap();
+        let measure =
+            NumericExpressions::new(Signal::Logs, ContextLevel::Log, conditions, values, compile)
+                .unwrap();
         let (mut found, mut failures) = (Vec::new(), 0);
         let measured = super::measure(
             Signal::Logs,
             &request.encode_to_vec(),
-            &Client::default(),
+            &ClientInfo::default(),
             &[measure],
             mode,
             &mut |_, _| failures += 1,
             &mut |_, item, numbers| {
                 let n = item.attribute(AttributeLevel::Item, "n");
-                assert_eq!(n.is_some(), numbers != [Number::Int(0)]);
+                assert_eq!(n.is_some(), numbers != [MeasuredNumber::Int(0)]);
                 found.push(numbers.to_vec());
             },
         );
@@ -326,10 +335,10 @@ mod tests {
 
     #[test]
     fn matching_items_are_measured() {
-        let int = |numbers: &[i64]| -> Vec<Vec<Number>> {
+        let int = |numbers: &[i64]| -> Vec<Vec<MeasuredNumber>> {
             numbers
                 .iter()
-                .map(|number| vec![Number::Int(*number)])
+                .map(|number| vec![MeasuredNumber::Int(*number)])
                 .collect()
         };
         let ignore = ErrorMode::Ignore;
@@ -343,9 +352,18 @@ mod tests {
         );
         assert_eq!(logs(&[], &["severity_text"], ignore), (Vec::new(), 3, true));
         assert!(!logs(&[], &["severity_text"], ErrorMode::Propagate).2);
-        let wrong = Measure::new(Signal::Logs, Level::Log, &["x =="], &["nonsense("], compile);
+        let wrong = NumericExpressions::new(
+            Signal::Logs,
+            ContextLevel::Log,
+            &["x =="],
+            &["nonsense("],
+            compile,
+        );
         assert_eq!(wrong.unwrap_err().len(), 2);
-        assert!(Measure::new(Signal::Logs, Level::Span, &["true"], &["1"], compile).is_err());
+        assert!(
+            NumericExpressions::new(Signal::Logs, ContextLevel::Span, &["true"], &["1"], compile)
+                .is_err()
+        );
     }
 
     #[test]
@@ -371,13 +389,19 @@ mod tests {
             };
             let none: [&str; 0] = [];
             let values = ["AdjustedCount()", "Int(AdjustedCount())"];
-            let measure =
-                Measure::new(Signal::Traces, Level::Span, &none, &values, compile).unwrap();
+            let measure = NumericExpressions::new(
+                Signal::Traces,
+                ContextLevel::Span,
+                &none,
+                &values,
+                compile,
+            )
+            .unwrap();
             let mut found = Vec::new();
             let measured = super::measure(
                 Signal::Traces,
                 &request.encode_to_vec(),
-                &Client::default(),
+                &ClientInfo::default(),
                 &[measure],
                 ErrorMode::Propagate,
                 &mut |_, _| {},
@@ -386,7 +410,10 @@ mod tests {
             assert!(measured.is_ok());
             assert_eq!(
                 found,
-                [Number::Double(expected), Number::Int(expected as i64)],
+                [
+                    MeasuredNumber::Double(expected),
+                    MeasuredNumber::Int(expected as i64)
+                ],
                 "{trace_state}"
             );
         }

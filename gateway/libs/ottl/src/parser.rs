@@ -4,8 +4,8 @@
 use crate::CompileError;
 use crate::lexer::{Token, TokenKind, tokens};
 use crate::tree::{
-    ArithmeticOperator, CallExpression, ComparisonOperator, Expression, Node, PathSegment,
-    Statement, binding,
+    ArithmeticOperator, CallExpression, ComparisonOperator, Expression, PathSegment, Statement,
+    SyntaxNode, binding,
 };
 
 /// Maximum length of a statement or condition.
@@ -111,7 +111,7 @@ impl<'t> Parser<'t> {
         let at = self.peek().at;
         let mut left = if floor <= binding::NOT && self.take_word("not") {
             let value = self.expression(binding::COMPARISON)?;
-            let node = Node::Not(Box::new(value));
+            let node = SyntaxNode::Not(Box::new(value));
             Expression { at, node }
         } else {
             self.signed()?
@@ -123,15 +123,15 @@ impl<'t> Parser<'t> {
             let right = self.expression(infix.binding() + 1)?;
             let node = match (infix, left.node) {
                 // Flatten a chain into one list, so that its length does not count as depth.
-                (InfixOperator::All, Node::All(mut parts)) => {
+                (InfixOperator::All, SyntaxNode::All(mut parts)) => {
                     self.depth -= 1;
                     parts.push(right);
-                    Node::All(parts)
+                    SyntaxNode::All(parts)
                 }
-                (InfixOperator::Any, Node::Any(mut parts)) => {
+                (InfixOperator::Any, SyntaxNode::Any(mut parts)) => {
                     self.depth -= 1;
                     parts.push(right);
-                    Node::Any(parts)
+                    SyntaxNode::Any(parts)
                 }
                 (infix, node) => infix.join(Expression { at, node }, right),
             };
@@ -171,20 +171,20 @@ impl<'t> Parser<'t> {
         if !is_minus && !self.take_sign("+") {
             return self.value();
         }
-        let node = Node::Signed(is_minus, Box::new(self.value()?));
+        let node = SyntaxNode::Signed(is_minus, Box::new(self.value()?));
         Ok(Expression { at, node })
     }
 
     fn value(&mut self) -> Result<Expression, CompileError> {
         let Token { at, kind } = self.peek().clone();
         let node = match kind {
-            TokenKind::Text(text) => Node::Text(text),
-            TokenKind::Int(number) => Node::Int(number),
-            TokenKind::Double(number) => Node::Double(number),
-            TokenKind::Bytes(bytes) => Node::Bytes(bytes),
-            TokenKind::Word("nil") => Node::Nil,
-            TokenKind::Word("true") => Node::Bool(true),
-            TokenKind::Word("false") => Node::Bool(false),
+            TokenKind::Text(text) => SyntaxNode::Text(text),
+            TokenKind::Int(number) => SyntaxNode::Int(number),
+            TokenKind::Double(number) => SyntaxNode::Double(number),
+            TokenKind::Bytes(bytes) => SyntaxNode::Bytes(bytes),
+            TokenKind::Word("nil") => SyntaxNode::Nil,
+            TokenKind::Word("true") => SyntaxNode::Bool(true),
+            TokenKind::Word("false") => SyntaxNode::Bool(false),
             TokenKind::Word("not" | "and" | "or" | "where") => {
                 return Err(self.unexpected("a value"));
             }
@@ -195,17 +195,17 @@ impl<'t> Parser<'t> {
             }
             TokenKind::Sign("[") => {
                 self.next += 1;
-                let node = Node::List(self.list("]", Self::whole)?);
+                let node = SyntaxNode::List(self.list("]", Self::whole)?);
                 return Ok(Expression { at, node });
             }
             TokenKind::Sign("{") => {
                 self.next += 1;
-                let node = Node::Map(self.map()?);
+                let node = SyntaxNode::Map(self.map()?);
                 return Ok(Expression { at, node });
             }
             TokenKind::Sign("(") => {
                 if let Some(names) = self.lambda() {
-                    let node = Node::Lambda(names, Box::new(self.whole()?));
+                    let node = SyntaxNode::Lambda(names, Box::new(self.whole()?));
                     return Ok(Expression { at, node });
                 }
                 self.next += 1;
@@ -224,17 +224,17 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses the call, path or symbol that starts with `name`.
-    fn named(&mut self, name: &str) -> Result<Node, CompileError> {
+    fn named(&mut self, name: &str) -> Result<SyntaxNode, CompileError> {
         if self.take_sign("(") {
             let arguments = self.list(")", Self::argument)?;
-            return Ok(Node::Call(CallExpression {
+            return Ok(SyntaxNode::Call(CallExpression {
                 name: name.to_owned(),
                 arguments,
                 keys: self.keys()?,
             }));
         }
         if name.starts_with(|first: char| first.is_ascii_uppercase()) {
-            return Ok(Node::Name(name.to_owned()));
+            return Ok(SyntaxNode::Name(name.to_owned()));
         }
         let mut segments = vec![PathSegment {
             name: name.to_owned(),
@@ -250,7 +250,7 @@ impl<'t> Parser<'t> {
                 keys: self.keys()?,
             });
         }
-        Ok(Node::Path(segments))
+        Ok(SyntaxNode::Path(segments))
     }
 
     fn argument(&mut self) -> Result<(Option<String>, Expression), CompileError> {
@@ -359,12 +359,12 @@ impl InfixOperator {
         }
     }
 
-    fn join(self, left: Expression, right: Expression) -> Node {
+    fn join(self, left: Expression, right: Expression) -> SyntaxNode {
         match self {
-            Self::Any => Node::Any(vec![left, right]),
-            Self::All => Node::All(vec![left, right]),
-            Self::Compare(how) => Node::Compare(how, Box::new(left), Box::new(right)),
-            Self::Math(operator) => Node::Math(operator, Box::new(left), Box::new(right)),
+            Self::Any => SyntaxNode::Any(vec![left, right]),
+            Self::All => SyntaxNode::All(vec![left, right]),
+            Self::Compare(how) => SyntaxNode::Compare(how, Box::new(left), Box::new(right)),
+            Self::Math(operator) => SyntaxNode::Math(operator, Box::new(left), Box::new(right)),
         }
     }
 }

@@ -9,26 +9,26 @@ mod write;
 
 use std::borrow::Cow;
 
-use crate::context::{Context, Frame};
-use crate::eval::{Expr, Scope};
-use crate::value::Map;
+use crate::context::{ContextFrame, EvalContext};
+use crate::eval::{EvalScope, Expr};
+use crate::value::OrderedMap;
 use crate::{EvalError, Value, coerce};
 
 pub(crate) use keys::pick;
 pub(crate) use read::hex;
-pub(crate) use resolve::{Names, level_of, reach, resolve};
+pub(crate) use resolve::{PathSyntax, level_of, reach, resolve};
 
 /// A resolved path.
 #[derive(Clone, Debug)]
-pub(crate) struct Path {
+pub(crate) struct ResolvedPath {
     pub(crate) place: FieldRef,
-    pub(crate) keys: Vec<Key>,
+    pub(crate) keys: Vec<PathKey>,
 }
 
 /// The location and type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FieldRef {
-    frame: Frame,
+    frame: ContextFrame,
     /// The protobuf field number. For data points it depends on the metric type; see
     /// [`FieldType::Point`].
     number: u32,
@@ -37,7 +37,7 @@ pub(crate) struct FieldRef {
 
 /// An index in brackets.
 #[derive(Clone, Debug)]
-pub(crate) enum Key {
+pub(crate) enum PathKey {
     Text(String),
     Index(i64),
     Value(Expr),
@@ -141,9 +141,9 @@ impl FieldType {
     }
 }
 
-impl Path {
+impl ResolvedPath {
     /// The location of the attributes, if the path refers to a whole attribute map.
-    fn attributes(&self, context: &Context<'_>) -> Option<(Frame, u32)> {
+    fn attributes(&self, context: &EvalContext<'_>) -> Option<(ContextFrame, u32)> {
         match self.place.form {
             _ if !self.keys.is_empty() => None,
             FieldType::Attributes => Some((self.place.frame, self.place.number)),
@@ -155,12 +155,12 @@ impl Path {
     }
 
     /// Reads the path as a map.
-    pub(crate) fn map(&self, context: &Context<'_>) -> Result<Map<'static>, EvalError> {
-        coerce::map(self.get(Scope::of(context))?).map(Map::into_owned)
+    pub(crate) fn map(&self, context: &EvalContext<'_>) -> Result<OrderedMap<'static>, EvalError> {
+        coerce::map(self.get(EvalScope::of(context))?).map(OrderedMap::into_owned)
     }
 
     /// Removes a key from the map at this path.
-    pub(crate) fn remove(&self, context: &mut Context<'_>, key: &str) -> Result<(), EvalError> {
+    pub(crate) fn remove(&self, context: &mut EvalContext<'_>, key: &str) -> Result<(), EvalError> {
         if let Some((frame, number)) = self.attributes(context) {
             context.frame_mut(frame).remove_attribute(number, key);
             return Ok(());
@@ -174,7 +174,7 @@ impl Path {
     /// Keeps only the keys of the map at this path for which `keep` returns true.
     pub(crate) fn retain(
         &self,
-        context: &mut Context<'_>,
+        context: &mut EvalContext<'_>,
         mut keep: impl FnMut(&str) -> bool,
     ) -> Result<(), EvalError> {
         if let Some((frame, number)) = self.attributes(context) {
@@ -189,7 +189,7 @@ impl Path {
     /// Sets each entry for which `is_wanted`, given whether the key exists, returns true.
     pub(crate) fn merge(
         &self,
-        context: &mut Context<'_>,
+        context: &mut EvalContext<'_>,
         entries: Vec<(Cow<'static, str>, Value<'static>)>,
         is_wanted: impl Fn(bool) -> bool,
     ) -> Result<(), EvalError> {
@@ -210,7 +210,7 @@ impl Path {
     /// Replaces each value of the map at this path for which `change` returns one.
     pub(crate) fn update(
         &self,
-        context: &mut Context<'_>,
+        context: &mut EvalContext<'_>,
         mut change: impl FnMut(&str, &Value<'_>) -> Option<Value<'static>>,
     ) -> Result<(), EvalError> {
         if let Some((frame, number)) = self.attributes(context) {

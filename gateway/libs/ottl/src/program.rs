@@ -2,12 +2,12 @@
 
 use protos::Signal;
 
-use crate::compile::{Statement, Target, belongs, infer};
-use crate::context::{Client, Context, Level};
-use crate::eval::{Condition, Scope};
-use crate::functions::{Compile, Functions};
-use crate::path::Names;
-use crate::walk::{Visitor, walk};
+use crate::compile::{CompileTarget, CompiledStatement, belongs, infer};
+use crate::context::{ClientInfo, ContextLevel, EvalContext};
+use crate::eval::{Condition, EvalScope};
+use crate::functions::{Compile, FunctionRegistry};
+use crate::path::PathSyntax;
+use crate::walk::{ItemVisitor, walk};
 use crate::{CompileError, EvalError};
 
 /// How an error in a statement or condition is handled.
@@ -37,16 +37,16 @@ pub struct StatementError {
 
 /// Statements that run in order in one context.
 #[derive(Clone, Debug)]
-pub struct Statements {
+pub struct StatementSequence {
     signal: Signal,
-    level: Level,
+    level: ContextLevel,
     mode: ErrorMode,
     /// An item must meet one of these. If empty, every item matches.
     conditions: Vec<(String, Condition)>,
-    statements: Vec<Statement>,
+    statements: Vec<CompiledStatement>,
 }
 
-impl Statements {
+impl StatementSequence {
     /// Compiles statements for the context `level`, or for the context that their paths imply. If
     /// there are `conditions`, the statements run only on items that meet one of them.
     ///
@@ -54,7 +54,7 @@ impl Statements {
     /// Returns every invalid statement and condition.
     pub fn new(
         signal: Signal,
-        level: Option<Level>,
+        level: Option<ContextLevel>,
         statements: &[impl AsRef<str>],
         conditions: &[impl AsRef<str>],
         mode: ErrorMode,
@@ -62,9 +62,9 @@ impl Statements {
     ) -> Result<Self, Vec<StatementError>> {
         let statements: Vec<&str> = statements.iter().map(AsRef::as_ref).collect();
         let conditions: Vec<&str> = conditions.iter().map(AsRef::as_ref).collect();
-        let functions = Functions::Transform;
+        let functions = FunctionRegistry::Transform;
         let (level, names) = find_level(signal, level, functions, &statements, &conditions)?;
-        let target = Target {
+        let target = CompileTarget {
             level,
             names,
             functions,
@@ -75,8 +75,8 @@ impl Statements {
             .iter()
             .map(|text| read(text, |text| target.statement(text)));
         let statements = keep(compiled, &mut wrong);
-        let target = Target {
-            functions: Functions::Conditions,
+        let target = CompileTarget {
+            functions: FunctionRegistry::Conditions,
             ..target
         };
         let compiled = conditions.iter().map(|text| {
@@ -98,7 +98,7 @@ impl Statements {
     }
 
     /// The context that the statements run in.
-    pub fn level(&self) -> Level {
+    pub fn level(&self) -> ContextLevel {
         self.level
     }
 
@@ -110,7 +110,7 @@ impl Statements {
     pub fn apply(
         &self,
         body: &[u8],
-        client: &Client,
+        client: &ClientInfo,
         report: Report<'_>,
     ) -> Result<Option<Vec<u8>>, EvalError> {
         let mut applied = StatementVisitor {
@@ -124,19 +124,19 @@ impl Statements {
 /// Determines the context, and whether paths need a context prefix.
 fn find_level(
     signal: Signal,
-    level: Option<Level>,
-    functions: Functions,
+    level: Option<ContextLevel>,
+    functions: FunctionRegistry,
     statements: &[&str],
     conditions: &[&str],
-) -> Result<(Level, Names), Vec<StatementError>> {
+) -> Result<(ContextLevel, PathSyntax), Vec<StatementError>> {
     let Some(level) = level else {
         let level = infer(signal, functions, statements, conditions);
         return level
-            .map(|level| (level, Names::Full))
+            .map(|level| (level, PathSyntax::Full))
             .map_err(|error| vec![error]);
     };
     if belongs(level, signal) {
-        return Ok((level, Names::Short));
+        return Ok((level, PathSyntax::Short));
     }
     let text = statements
         .first()
@@ -172,11 +172,11 @@ pub(crate) fn keep<T>(
 pub(crate) fn matches_any(
     conditions: &[(String, Condition)],
     mode: ErrorMode,
-    context: &Context<'_>,
+    context: &EvalContext<'_>,
     report: &mut dyn FnMut(&str, &EvalError),
 ) -> Result<bool, EvalError> {
     for (text, condition) in conditions {
-        match condition.is_true(Scope::of(context)) {
+        match condition.is_true(EvalScope::of(context)) {
             Ok(true) => return Ok(true),
             Ok(false) => {}
             Err(failure) => match mode {
@@ -192,12 +192,12 @@ pub(crate) fn matches_any(
 }
 
 struct StatementVisitor<'s, 'r> {
-    statements: &'s Statements,
+    statements: &'s StatementSequence,
     report: Report<'r>,
 }
 
-impl Visitor for StatementVisitor<'_, '_> {
-    fn wants(&self, level: Level) -> bool {
+impl ItemVisitor for StatementVisitor<'_, '_> {
+    fn wants(&self, level: ContextLevel) -> bool {
         level == self.statements.level
     }
 
@@ -205,8 +205,8 @@ impl Visitor for StatementVisitor<'_, '_> {
         false
     }
 
-    fn visit(&mut self, _: Level, context: &mut Context<'_>) -> Result<bool, EvalError> {
-        let Statements {
+    fn visit(&mut self, _: ContextLevel, context: &mut EvalContext<'_>) -> Result<bool, EvalError> {
+        let StatementSequence {
             mode,
             conditions,
             statements,
@@ -233,24 +233,30 @@ impl Visitor for StatementVisitor<'_, '_> {
 
 /// Conditions in one context, combined with OR.
 #[derive(Clone, Debug)]
-pub struct Conditions {
-    level: Level,
+pub struct ConditionSequence {
+    level: ContextLevel,
     conditions: Vec<(String, Condition)>,
 }
 
-impl Conditions {
+impl ConditionSequence {
     /// Compiles conditions for the context `level`.
     ///
     /// # Errors
     /// Returns every invalid condition.
     pub fn new(
         signal: Signal,
-        level: Level,
+        level: ContextLevel,
         conditions: &[impl AsRef<str>],
         compile: Compile,
     ) -> Result<Self, Vec<StatementError>> {
         let texts: Vec<&str> = conditions.iter().map(AsRef::as_ref).collect();
-        let (level, names) = find_level(signal, Some(level), Functions::Conditions, &[], &texts)?;
+        let (level, names) = find_level(
+            signal,
+            Some(level),
+            FunctionRegistry::Conditions,
+            &[],
+            &texts,
+        )?;
         Self::read(level, names, conditions, compile)
     }
 
@@ -266,7 +272,7 @@ impl Conditions {
         let mut wrong = Vec::new();
         let read = conditions.iter().map(|text| {
             let text = text.as_ref();
-            let found = find_level(signal, None, Functions::Conditions, &[], &[text]);
+            let found = find_level(signal, None, FunctionRegistry::Conditions, &[], &[text]);
             let (level, names) = found.map_err(|mut wrong| wrong.remove(0))?;
             Self::read(level, names, &[text], compile).map_err(|mut wrong| wrong.remove(0))
         });
@@ -279,15 +285,15 @@ impl Conditions {
     }
 
     fn read(
-        level: Level,
-        names: Names,
+        level: ContextLevel,
+        names: PathSyntax,
         conditions: &[impl AsRef<str>],
         compile: Compile,
     ) -> Result<Self, Vec<StatementError>> {
-        let target = Target {
+        let target = CompileTarget {
             level,
             names,
-            functions: Functions::Conditions,
+            functions: FunctionRegistry::Conditions,
             compile,
         };
         let mut wrong = Vec::new();
@@ -307,15 +313,15 @@ impl Conditions {
 
 /// Conditions in any number of contexts.
 #[derive(Clone, Debug)]
-pub struct Filter {
+pub struct ConditionFilter {
     signal: Signal,
     mode: ErrorMode,
-    conditions: Vec<Conditions>,
+    conditions: Vec<ConditionSequence>,
 }
 
-impl Filter {
+impl ConditionFilter {
     /// Combines conditions into a filter.
-    pub fn new(signal: Signal, mode: ErrorMode, conditions: Vec<Conditions>) -> Self {
+    pub fn new(signal: Signal, mode: ErrorMode, conditions: Vec<ConditionSequence>) -> Self {
         Self {
             signal,
             mode,
@@ -331,7 +337,7 @@ impl Filter {
     pub fn remove(
         &self,
         body: &[u8],
-        client: &Client,
+        client: &ClientInfo,
         report: Report<'_>,
     ) -> Result<Option<Vec<u8>>, EvalError> {
         let mut removal = RemovalVisitor {
@@ -349,7 +355,7 @@ impl Filter {
     pub fn find(
         &self,
         body: &[u8],
-        client: &Client,
+        client: &ClientInfo,
         report: Report<'_>,
     ) -> Result<Vec<bool>, EvalError> {
         let mut search = SearchVisitor {
@@ -364,8 +370,8 @@ impl Filter {
 
     fn meets(
         &self,
-        level: Level,
-        context: &Context<'_>,
+        level: ContextLevel,
+        context: &EvalContext<'_>,
         report: &mut dyn FnMut(&str, &EvalError),
     ) -> Result<bool, EvalError> {
         let of_level = self.conditions.iter().filter(|some| some.level == level);
@@ -377,19 +383,19 @@ impl Filter {
         Ok(false)
     }
 
-    fn has_conditions_for(&self, level: Level) -> bool {
+    fn has_conditions_for(&self, level: ContextLevel) -> bool {
         let mut conditions = self.conditions.iter();
         conditions.any(|some| some.level == level && !some.conditions.is_empty())
     }
 }
 
 struct RemovalVisitor<'s, 'r> {
-    filter: &'s Filter,
+    filter: &'s ConditionFilter,
     report: Report<'r>,
 }
 
-impl Visitor for RemovalVisitor<'_, '_> {
-    fn wants(&self, level: Level) -> bool {
+impl ItemVisitor for RemovalVisitor<'_, '_> {
+    fn wants(&self, level: ContextLevel) -> bool {
         self.filter.has_conditions_for(level)
     }
 
@@ -397,22 +403,26 @@ impl Visitor for RemovalVisitor<'_, '_> {
         true
     }
 
-    fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, EvalError> {
+    fn visit(
+        &mut self,
+        level: ContextLevel,
+        context: &mut EvalContext<'_>,
+    ) -> Result<bool, EvalError> {
         let is_true = self.filter.meets(level, context, self.report)?;
         Ok(!is_true)
     }
 }
 
 struct SearchVisitor<'s, 'r> {
-    filter: &'s Filter,
+    filter: &'s ConditionFilter,
     report: Report<'r>,
     /// Whether the current resource and the current scope match.
     around: [bool; 2],
     found: Vec<bool>,
 }
 
-impl Visitor for SearchVisitor<'_, '_> {
-    fn wants(&self, level: Level) -> bool {
+impl ItemVisitor for SearchVisitor<'_, '_> {
+    fn wants(&self, level: ContextLevel) -> bool {
         is_item(level) || self.filter.has_conditions_for(level)
     }
 
@@ -420,19 +430,24 @@ impl Visitor for SearchVisitor<'_, '_> {
         false
     }
 
-    fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, EvalError> {
+    fn visit(
+        &mut self,
+        level: ContextLevel,
+        context: &mut EvalContext<'_>,
+    ) -> Result<bool, EvalError> {
         let is_known = match level {
-            Level::Resource | Level::Scope => false,
+            ContextLevel::Resource | ContextLevel::Scope => false,
             _ if is_item(level) => self.around.contains(&true),
             _ => self.found.last() == Some(&true),
         };
         let is_true = is_known || self.filter.meets(level, context, self.report)?;
         match (level, self.found.last_mut()) {
-            (Level::Resource, _) => self.around = [is_true, false],
-            (Level::Scope, _) => self.around[1] = is_true,
-            (Level::SpanEvent | Level::DataPoint | Level::Exemplar, Some(found)) => {
-                *found = is_true
-            }
+            (ContextLevel::Resource, _) => self.around = [is_true, false],
+            (ContextLevel::Scope, _) => self.around[1] = is_true,
+            (
+                ContextLevel::SpanEvent | ContextLevel::DataPoint | ContextLevel::Exemplar,
+                Some(found),
+            ) => *found = is_true,
             _ => self.found.push(is_true),
         }
         Ok(true)
@@ -440,8 +455,11 @@ impl Visitor for SearchVisitor<'_, '_> {
 }
 
 /// Whether the context is that of a log record, span or metric.
-fn is_item(level: Level) -> bool {
-    matches!(level, Level::Log | Level::Span | Level::Metric)
+fn is_item(level: ContextLevel) -> bool {
+    matches!(
+        level,
+        ContextLevel::Log | ContextLevel::Span | ContextLevel::Metric
+    )
 }
 
 #[cfg(test)]

@@ -46,23 +46,23 @@ const DAYS: [&str; 7] = [
 
 /// A compiled time format.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Format(Vec<Part>);
+pub struct TimeFormat(Vec<FormatPart>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
+enum FormatPart {
     Letter(char),
     Year,
     ShortYear,
-    Month(Pad),
+    Month(Padding),
     MonthName {
         is_short: bool,
     },
-    Day(Pad),
+    Day(Padding),
     DayName {
         is_short: bool,
     },
     Hour,
-    Hour12(Pad),
+    Hour12(Padding),
     Noon {
         is_upper: bool,
     },
@@ -81,7 +81,7 @@ enum Part {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pad {
+enum Padding {
     Zero,
     Blank,
     None,
@@ -101,42 +101,42 @@ const WHOLE: [(char, &str); 9] = [
 ];
 
 /// The elements of a Go layout. Longer elements precede their prefixes.
-const GO: [(&str, Part); 32] = [
-    ("January", Part::MonthName { is_short: false }),
-    ("Jan", Part::MonthName { is_short: true }),
-    ("Monday", Part::DayName { is_short: false }),
-    ("Mon", Part::DayName { is_short: true }),
-    ("MST", Part::ZoneName),
-    ("01", Part::Month(Pad::Zero)),
-    ("02", Part::Day(Pad::Zero)),
-    ("03", Part::Hour12(Pad::Zero)),
-    ("04", Part::Minute),
-    ("05", Part::Second),
-    ("06", Part::ShortYear),
-    ("15", Part::Hour),
-    ("1", Part::Month(Pad::None)),
-    ("2006", Part::Year),
-    ("2", Part::Day(Pad::None)),
-    ("_2006", Part::Year),
-    ("_2", Part::Day(Pad::Blank)),
-    ("3", Part::Hour12(Pad::None)),
-    ("4", Part::Minute),
-    ("5", Part::Second),
-    ("PM", Part::Noon { is_upper: true }),
-    ("pm", Part::Noon { is_upper: false }),
+const GO: [(&str, FormatPart); 32] = [
+    ("January", FormatPart::MonthName { is_short: false }),
+    ("Jan", FormatPart::MonthName { is_short: true }),
+    ("Monday", FormatPart::DayName { is_short: false }),
+    ("Mon", FormatPart::DayName { is_short: true }),
+    ("MST", FormatPart::ZoneName),
+    ("01", FormatPart::Month(Padding::Zero)),
+    ("02", FormatPart::Day(Padding::Zero)),
+    ("03", FormatPart::Hour12(Padding::Zero)),
+    ("04", FormatPart::Minute),
+    ("05", FormatPart::Second),
+    ("06", FormatPart::ShortYear),
+    ("15", FormatPart::Hour),
+    ("1", FormatPart::Month(Padding::None)),
+    ("2006", FormatPart::Year),
+    ("2", FormatPart::Day(Padding::None)),
+    ("_2006", FormatPart::Year),
+    ("_2", FormatPart::Day(Padding::Blank)),
+    ("3", FormatPart::Hour12(Padding::None)),
+    ("4", FormatPart::Minute),
+    ("5", FormatPart::Second),
+    ("PM", FormatPart::Noon { is_upper: true }),
+    ("pm", FormatPart::Noon { is_upper: false }),
     ("-07:00:00", signed(2, ":")),
     ("-070000", signed(2, "")),
     ("-07:00", signed(1, ":")),
     ("-0700", signed(1, "")),
     ("-07", signed(0, "")),
-    ("Z07:00:00", Part::Offset),
-    ("Z070000", Part::Offset),
-    ("Z07:00", Part::Offset),
-    ("Z0700", Part::Offset),
-    ("Z07", Part::Offset),
+    ("Z07:00:00", FormatPart::Offset),
+    ("Z070000", FormatPart::Offset),
+    ("Z07:00", FormatPart::Offset),
+    ("Z0700", FormatPart::Offset),
+    ("Z07", FormatPart::Offset),
 ];
 
-impl Format {
+impl TimeFormat {
     /// Compiles a Go layout, such as `2006-01-02T15:04:05.000Z07:00`.
     #[must_use]
     pub fn from_go_layout(layout: &str) -> Self {
@@ -155,10 +155,10 @@ impl Format {
                 && digits > 0
                 && !rest[digits..].starts_with(|next: char| next.is_ascii_digit());
             if is_fraction {
-                parts.push(Part::Fraction(letter, digits.min(9)));
+                parts.push(FormatPart::Fraction(letter, digits.min(9)));
                 rest = &rest[digits..];
             } else {
-                parts.push(Part::Letter(letter))
+                parts.push(FormatPart::Letter(letter))
             }
         }
         Self(parts)
@@ -193,7 +193,7 @@ impl Format {
         let mut letters = format.chars();
         while let Some(letter) = letters.next() {
             if letter != '%' {
-                parts.push(Part::Letter(letter));
+                parts.push(FormatPart::Letter(letter));
                 continue;
             }
             let directive = letters.next().unwrap_or('%');
@@ -202,25 +202,25 @@ impl Format {
                 continue;
             }
             let part = match directive {
-                'Y' => Part::Year,
-                'y' => Part::ShortYear,
-                'm' => Part::Month(Pad::Zero),
-                'o' => Part::Month(Pad::Blank),
-                'q' => Part::Month(Pad::None),
-                'b' => Part::MonthName { is_short: true },
-                'B' => Part::MonthName { is_short: false },
-                'd' => Part::Day(Pad::Zero),
-                'e' => Part::Day(Pad::Blank),
-                'g' => Part::Day(Pad::None),
-                'a' => Part::DayName { is_short: true },
-                'A' => Part::DayName { is_short: false },
-                'H' => Part::Hour,
-                'I' => Part::Hour12(Pad::Zero),
-                'l' => Part::Hour12(Pad::None),
-                'p' => Part::Noon { is_upper: true },
-                'P' => Part::Noon { is_upper: false },
-                'M' => Part::Minute,
-                'S' => Part::Second,
+                'Y' => FormatPart::Year,
+                'y' => FormatPart::ShortYear,
+                'm' => FormatPart::Month(Padding::Zero),
+                'o' => FormatPart::Month(Padding::Blank),
+                'q' => FormatPart::Month(Padding::None),
+                'b' => FormatPart::MonthName { is_short: true },
+                'B' => FormatPart::MonthName { is_short: false },
+                'd' => FormatPart::Day(Padding::Zero),
+                'e' => FormatPart::Day(Padding::Blank),
+                'g' => FormatPart::Day(Padding::None),
+                'a' => FormatPart::DayName { is_short: true },
+                'A' => FormatPart::DayName { is_short: false },
+                'H' => FormatPart::Hour,
+                'I' => FormatPart::Hour12(Padding::Zero),
+                'l' => FormatPart::Hour12(Padding::None),
+                'p' => FormatPart::Noon { is_upper: true },
+                'P' => FormatPart::Noon { is_upper: false },
+                'M' => FormatPart::Minute,
+                'S' => FormatPart::Second,
                 'L' | 'f' | 's' => {
                     let digits = match directive {
                         'L' => 3,
@@ -228,21 +228,23 @@ impl Format {
                         _ => 9,
                     };
                     match parts.pop() {
-                        Some(Part::Letter(point @ ('.' | ','))) => Part::Fraction(point, digits),
+                        Some(FormatPart::Letter(point @ ('.' | ','))) => {
+                            FormatPart::Fraction(point, digits)
+                        }
                         _ => {
                             return Err(TimeFormatError::MisplacedFraction(directive));
                         }
                     }
                 }
-                'Z' => Part::ZoneName,
-                'z' => Part::Offset,
+                'Z' => FormatPart::ZoneName,
+                'z' => FormatPart::Offset,
                 'i' => signed(0, ""),
                 'j' => signed(1, ":"),
                 'k' => signed(2, ":"),
                 'w' => signed(2, ""),
-                'n' => Part::Letter('\n'),
-                't' => Part::Letter('\t'),
-                '%' => Part::Letter('%'),
+                'n' => FormatPart::Letter('\n'),
+                't' => FormatPart::Letter('\t'),
+                '%' => FormatPart::Letter('%'),
                 other => {
                     return Err(TimeFormatError::UnsupportedDirective {
                         directive: other,
@@ -284,14 +286,14 @@ impl Format {
         locale: Option<Locale>,
     ) -> Result<Time, TimeParseError> {
         let wrong = || TimeParseError::Mismatch(text.to_owned());
-        let mut reader = Reader {
+        let mut reader = TimeReader {
             rest: text,
             locale,
             found: ParsedFields::default(),
         };
         for (index, part) in self.0.iter().enumerate() {
             let next = self.0.get(index + 1);
-            reader.take(*part, next).ok_or_else(wrong)?;
+            reader.parse_part(*part, next).ok_or_else(wrong)?;
         }
         if !reader.rest.is_empty() {
             return Err(TimeParseError::ExtraText {
@@ -303,24 +305,24 @@ impl Format {
     }
 }
 
-const fn signed(parts: usize, between: &'static str) -> Part {
-    Part::Signed { parts, between }
+const fn signed(parts: usize, between: &'static str) -> FormatPart {
+    FormatPart::Signed { parts, between }
 }
 
-fn padded(out: &mut String, number: i64, pad: Pad) {
+fn padded(out: &mut String, number: i64, pad: Padding) {
     out.push_str(&match pad {
-        Pad::Zero => format!("{number:02}"),
-        Pad::Blank => format!("{number:2}"),
-        Pad::None => number.to_string(),
+        Padding::Zero => format!("{number:02}"),
+        Padding::Blank => format!("{number:2}"),
+        Padding::None => number.to_string(),
     });
 }
 
-impl Part {
+impl FormatPart {
     fn write(self, out: &mut String, time: &Zoned) {
         match self {
             Self::Letter(letter) => out.push(letter),
             Self::Year => out.push_str(&format!("{:04}", time.year())),
-            Self::ShortYear => padded(out, (time.year() % 100).into(), Pad::Zero),
+            Self::ShortYear => padded(out, (time.year() % 100).into(), Padding::Zero),
             Self::Month(pad) => padded(out, time.month().into(), pad),
             Self::MonthName { is_short } => {
                 let name = MONTHS[time.month() as usize - 1];
@@ -331,7 +333,7 @@ impl Part {
                 let name = DAYS[time.weekday().to_sunday_zero_offset() as usize];
                 out.push_str(if is_short { &name[..3] } else { name });
             }
-            Self::Hour => padded(out, time.hour().into(), Pad::Zero),
+            Self::Hour => padded(out, time.hour().into(), Padding::Zero),
             Self::Hour12(pad) => padded(out, ((time.hour() + 11) % 12 + 1).into(), pad),
             Self::Noon { is_upper } => out.push_str(match (time.hour() < 12, is_upper) {
                 (true, true) => "AM",
@@ -339,8 +341,8 @@ impl Part {
                 (true, false) => "am",
                 (false, false) => "pm",
             }),
-            Self::Minute => padded(out, time.minute().into(), Pad::Zero),
-            Self::Second => padded(out, time.second().into(), Pad::Zero),
+            Self::Minute => padded(out, time.minute().into(), Padding::Zero),
+            Self::Second => padded(out, time.second().into(), Padding::Zero),
             // Omit trailing zeros, and the separator if no digits remain.
             Self::Fraction(point, digits) => {
                 let fraction = format!("{:09}", time.subsec_nanosecond());
@@ -383,7 +385,7 @@ fn write_offset(out: &mut String, seconds: i32, parts: usize, between: &str) {
 pub(crate) fn rfc3339(time: &Time) -> String {
     let zoned = time.zoned();
     let mut out = String::new();
-    let whole = Format::new("%FT%T.%s").unwrap_or(Format(Vec::new()));
+    let whole = TimeFormat::new("%FT%T.%s").unwrap_or(TimeFormat(Vec::new()));
     whole.0.iter().for_each(|part| part.write(&mut out, &zoned));
     match zoned.offset().seconds() {
         0 => out.push('Z'),
@@ -392,7 +394,7 @@ pub(crate) fn rfc3339(time: &Time) -> String {
     out
 }
 
-struct Reader<'t> {
+struct TimeReader<'t> {
     rest: &'t str,
     locale: Option<Locale>,
     found: ParsedFields,
@@ -413,52 +415,52 @@ struct ParsedFields {
     zone: Option<String>,
 }
 
-impl Reader<'_> {
+impl TimeReader<'_> {
     /// Consumes the input for one part of the format. `next` is the following part.
-    fn take(&mut self, part: Part, next: Option<&Part>) -> Option<()> {
+    fn parse_part(&mut self, part: FormatPart, next: Option<&FormatPart>) -> Option<()> {
         if let Some(locale) = self.locale
             && let Some((place, length)) = locale.find(part, self.rest)?
         {
             self.rest = &self.rest[length..];
             match part {
-                Part::MonthName { .. } => self.found.month = Some(place as i8 + 1),
-                Part::Noon { .. } => self.found.is_afternoon = Some(place == 1),
+                FormatPart::MonthName { .. } => self.found.month = Some(place as i8 + 1),
+                FormatPart::Noon { .. } => self.found.is_afternoon = Some(place == 1),
                 _ => {}
             }
             return Some(());
         }
         match part {
-            Part::Letter(' ') => {
+            FormatPart::Letter(' ') => {
                 // A space matches any number of spaces, or the end of the input.
                 if !self.rest.is_empty() && !self.rest.starts_with(' ') {
                     return None;
                 }
                 self.rest = self.rest.trim_start_matches(' ');
             }
-            Part::Letter(letter) => self.rest = self.rest.strip_prefix(letter)?,
-            Part::Year => {
+            FormatPart::Letter(letter) => self.rest = self.rest.strip_prefix(letter)?,
+            FormatPart::Year => {
                 let year = self.rest.get(..4)?;
                 self.found.year = Some(digits(year)?);
                 self.rest = &self.rest[4..];
             }
-            Part::ShortYear => {
+            FormatPart::ShortYear => {
                 let year: i16 = digits(self.rest.get(..2)?)?;
                 self.found.year = Some(if year >= 69 { 1900 + year } else { 2000 + year });
                 self.rest = &self.rest[2..];
             }
-            Part::Month(_) => self.found.month = Some(self.number()?),
-            Part::MonthName { is_short } => {
+            FormatPart::Month(_) => self.found.month = Some(self.number()?),
+            FormatPart::MonthName { is_short } => {
                 self.found.month = Some(self.name(&MONTHS, is_short)? as i8 + 1);
             }
-            Part::Day(_) => self.found.day = Some(self.number()?),
-            Part::DayName { is_short } => {
+            FormatPart::Day(_) => self.found.day = Some(self.number()?),
+            FormatPart::DayName { is_short } => {
                 self.name(&DAYS, is_short)?;
             }
-            Part::Hour => self.found.hour = self.number()?,
-            Part::Hour12(_) => {
+            FormatPart::Hour => self.found.hour = self.number()?,
+            FormatPart::Hour12(_) => {
                 self.found.hour = self.number().filter(|hour| *hour <= 12)?;
             }
-            Part::Noon { is_upper } => {
+            FormatPart::Noon { is_upper } => {
                 let (before, after) = if is_upper { ("AM", "PM") } else { ("am", "pm") };
                 let half = self.rest.get(..2)?;
                 self.found.is_afternoon = Some(match half {
@@ -468,16 +470,16 @@ impl Reader<'_> {
                 });
                 self.rest = &self.rest[2..];
             }
-            Part::Minute => self.found.minute = self.number()?,
-            Part::Second => {
+            FormatPart::Minute => self.found.minute = self.number()?,
+            FormatPart::Second => {
                 self.found.second = self.number()?;
-                if !matches!(next, Some(Part::Fraction(..))) {
+                if !matches!(next, Some(FormatPart::Fraction(..))) {
                     self.fraction();
                 }
             }
-            Part::Fraction(..) => self.fraction(),
-            Part::ZoneName => self.zone_name()?,
-            Part::Offset => match self.rest.strip_prefix('Z') {
+            FormatPart::Fraction(..) => self.fraction(),
+            FormatPart::ZoneName => self.zone_name()?,
+            FormatPart::Offset => match self.rest.strip_prefix('Z') {
                 Some(rest) => {
                     self.rest = rest;
                     self.found.offset = Some(0);
@@ -492,7 +494,7 @@ impl Reader<'_> {
                     }
                 }
             },
-            Part::Signed { parts, between } => self.offset(parts, between)?,
+            FormatPart::Signed { parts, between } => self.offset(parts, between)?,
         }
         Some(())
     }
@@ -626,7 +628,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str, format: &str) -> Result<String, Box<dyn std::error::Error>> {
-        let format = Format::new(format)?;
+        let format = TimeFormat::new(format)?;
         Ok(format.read(text, TimeZone::UTC)?.rfc3339())
     }
 
@@ -708,12 +710,12 @@ mod tests {
             ("fr", "14 juillet 2023", "%e %B %Y", "2023-07-14"),
         ] {
             let locale = Some(Locale::new(locale).unwrap());
-            let format = Format::new(format).unwrap();
+            let format = TimeFormat::new(format).unwrap();
             let read = format.read_in(text, TimeZone::UTC, locale).unwrap();
             assert!(read.rfc3339().starts_with(expected), "{text}");
         }
         let german = Some(Locale::new("de").unwrap());
-        let format = Format::new("%e %B %Y").unwrap();
+        let format = TimeFormat::new("%e %B %Y").unwrap();
         assert!(
             format
                 .read_in("9 March 2023", TimeZone::UTC, german)
@@ -741,7 +743,7 @@ mod tests {
             ),
             ("06.1.2 15h", "24.4.13 07h", "2024-04-13T07:00:00Z"),
         ] {
-            let read = Format::from_go_layout(layout).read(text, TimeZone::UTC);
+            let read = TimeFormat::from_go_layout(layout).read(text, TimeZone::UTC);
             assert_eq!(read.map(|time| rfc3339(&time)).as_deref(), Ok(expected));
         }
     }
@@ -758,10 +760,10 @@ mod tests {
                 "UTC +00 +00:00 +00:00:00 +000000 23%",
             ),
         ] {
-            assert_eq!(Format::new(format).unwrap().write(&time), expected);
+            assert_eq!(TimeFormat::new(format).unwrap().write(&time), expected);
         }
         for format in ["%Y 2", "%S%L", "%E"] {
-            assert!(Format::new(format).is_err(), "{format}");
+            assert!(TimeFormat::new(format).is_err(), "{format}");
         }
     }
 }

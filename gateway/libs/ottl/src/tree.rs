@@ -13,7 +13,7 @@ pub(crate) struct Statement {
 #[derive(Clone, Debug)]
 pub(crate) struct Expression {
     pub(crate) at: usize,
-    pub(crate) node: Node,
+    pub(crate) node: SyntaxNode,
 }
 
 /// Equality ignores the offset.
@@ -24,7 +24,7 @@ impl PartialEq for Expression {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Node {
+pub(crate) enum SyntaxNode {
     Nil,
     Bool(bool),
     Int(i64),
@@ -123,7 +123,7 @@ impl ComparisonOperator {
     }
 }
 
-impl Node {
+impl SyntaxNode {
     const fn binding(&self) -> u8 {
         match self {
             Self::Any(_) => binding::ANY,
@@ -152,17 +152,17 @@ impl fmt::Display for Statement {
 impl fmt::Display for Expression {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.node {
-            Node::Nil => out.write_str("nil"),
-            Node::Bool(value) => write!(out, "{value}"),
-            Node::Int(number) => write!(out, "{number}"),
-            Node::Double(number) => write_double(out, *number),
-            Node::Text(text) => write_text(out, text),
-            Node::Bytes(bytes) => {
+            SyntaxNode::Nil => out.write_str("nil"),
+            SyntaxNode::Bool(value) => write!(out, "{value}"),
+            SyntaxNode::Int(number) => write!(out, "{number}"),
+            SyntaxNode::Double(number) => write_double(out, *number),
+            SyntaxNode::Text(text) => write_text(out, text),
+            SyntaxNode::Bytes(bytes) => {
                 out.write_str("0x")?;
                 bytes.iter().try_for_each(|byte| write!(out, "{byte:02x}"))
             }
-            Node::Name(name) => out.write_str(name),
-            Node::Path(segments) => {
+            SyntaxNode::Name(name) => out.write_str(name),
+            SyntaxNode::Path(segments) => {
                 for (index, segment) in segments.iter().enumerate() {
                     let dot = if index > 0 { "." } else { "" };
                     write!(out, "{dot}{}", segment.name)?;
@@ -170,7 +170,7 @@ impl fmt::Display for Expression {
                 }
                 Ok(())
             }
-            Node::Call(call) => {
+            SyntaxNode::Call(call) => {
                 write!(out, "{}(", call.name)?;
                 for (index, (name, value)) in call.arguments.iter().enumerate() {
                     out.write_str(if index > 0 { ", " } else { "" })?;
@@ -182,12 +182,12 @@ impl fmt::Display for Expression {
                 out.write_str(")")?;
                 write_keys(out, &call.keys)
             }
-            Node::List(values) => {
+            SyntaxNode::List(values) => {
                 out.write_str("[")?;
                 write_joined(out, values, ", ", binding::ANY)?;
                 out.write_str("]")
             }
-            Node::Map(entries) => {
+            SyntaxNode::Map(entries) => {
                 out.write_str("{")?;
                 for (index, (key, value)) in entries.iter().enumerate() {
                     out.write_str(if index > 0 { ", " } else { "" })?;
@@ -196,27 +196,27 @@ impl fmt::Display for Expression {
                 }
                 out.write_str("}")
             }
-            Node::Lambda(names, body) => write!(out, "({}) => {body}", names.join(", ")),
-            Node::Signed(is_minus, value) => {
+            SyntaxNode::Lambda(names, body) => write!(out, "({}) => {body}", names.join(", ")),
+            SyntaxNode::Signed(is_minus, value) => {
                 out.write_str(if *is_minus { "-" } else { "+" })?;
                 write_within(out, value, binding::VALUE)
             }
-            Node::Math(operator, left, right) => {
+            SyntaxNode::Math(operator, left, right) => {
                 write_within(out, left, operator.binding())?;
                 write!(out, " {} ", operator.sign())?;
                 write_within(out, right, operator.binding() + 1)
             }
-            Node::Compare(comparison, left, right) => {
+            SyntaxNode::Compare(comparison, left, right) => {
                 write_within(out, left, binding::SUM)?;
                 write!(out, " {} ", comparison.sign())?;
                 write_within(out, right, binding::SUM)
             }
-            Node::Not(value) => {
+            SyntaxNode::Not(value) => {
                 out.write_str("not ")?;
                 write_within(out, value, binding::COMPARISON)
             }
-            Node::All(parts) => write_joined(out, parts, " and ", binding::NOT),
-            Node::Any(parts) => write_joined(out, parts, " or ", binding::ALL),
+            SyntaxNode::All(parts) => write_joined(out, parts, " and ", binding::NOT),
+            SyntaxNode::Any(parts) => write_joined(out, parts, " or ", binding::ALL),
         }
     }
 }

@@ -22,7 +22,7 @@ pub(crate) enum Value<'v> {
     Text(Cow<'v, str>),
     Bytes(Cow<'v, [u8]>),
     List(Vec<Self>),
-    Map(Map<'v>),
+    Map(OrderedMap<'v>),
     Time(Time),
     /// A duration in nanoseconds.
     Duration(i64),
@@ -34,7 +34,7 @@ pub(crate) enum Value<'v> {
 
 /// A map in insertion order. Lookups are linear; use [`MapBuilder`] for many of them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Map<'v>(pub(crate) Vec<(Cow<'v, str>, Value<'v>)>);
+pub(crate) struct OrderedMap<'v>(pub(crate) Vec<(Cow<'v, str>, Value<'v>)>);
 
 /// A point in time and its time zone.
 #[derive(Clone, Debug)]
@@ -73,7 +73,7 @@ impl Time {
     }
 }
 
-impl<'v> Map<'v> {
+impl<'v> OrderedMap<'v> {
     pub(crate) fn get(&self, key: &str) -> Option<&Value<'v>> {
         self.0
             .iter()
@@ -97,22 +97,26 @@ impl<'v> Map<'v> {
         }
     }
 
-    pub(crate) fn into_owned(self) -> Map<'static> {
+    pub(crate) fn into_owned(self) -> OrderedMap<'static> {
         let entries = self.0.into_iter();
-        Map(entries
-            .map(|(key, value)| (Cow::Owned(key.into_owned()), value.into_owned()))
-            .collect())
+        OrderedMap(
+            entries
+                .map(|(key, value)| (Cow::Owned(key.into_owned()), value.into_owned()))
+                .collect(),
+        )
     }
 
-    pub(crate) fn borrowed(&self) -> Map<'_> {
+    pub(crate) fn borrowed(&self) -> OrderedMap<'_> {
         let entries = self.0.iter();
-        Map(entries
-            .map(|(key, value)| (Cow::Borrowed(&**key), value.borrowed()))
-            .collect())
+        OrderedMap(
+            entries
+                .map(|(key, value)| (Cow::Borrowed(&**key), value.borrowed()))
+                .collect(),
+        )
     }
 }
 
-impl<'v, K: Into<Cow<'v, str>>, V: Into<Value<'v>>> FromIterator<(K, V)> for Map<'v> {
+impl<'v, K: Into<Cow<'v, str>>, V: Into<Value<'v>>> FromIterator<(K, V)> for OrderedMap<'v> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut map = MapBuilder::default();
         for (key, value) in entries {
@@ -222,8 +226,8 @@ impl<'v> From<Cow<'v, str>> for Value<'v> {
     }
 }
 
-impl<'v> From<Map<'v>> for Value<'v> {
-    fn from(map: Map<'v>) -> Self {
+impl<'v> From<OrderedMap<'v>> for Value<'v> {
+    fn from(map: OrderedMap<'v>) -> Self {
         Self::Map(map)
     }
 }

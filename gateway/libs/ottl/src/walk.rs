@@ -5,20 +5,24 @@ use std::borrow::Cow;
 use protos::{Fields, MetricKind, Signal, write};
 
 use crate::EvalError;
-use crate::context::{Client, Context, Frame, Level, data_of};
+use crate::context::{ClientInfo, ContextFrame, ContextLevel, EvalContext, data_of};
 use crate::output::OutputWriter;
 use crate::record::EncodedRecord;
-use crate::value::{LINEAR_SEARCH_MAX, Map};
+use crate::value::{LINEAR_SEARCH_MAX, OrderedMap};
 
-pub(crate) trait Visitor {
+pub(crate) trait ItemVisitor {
     /// Whether to visit items of this context.
-    fn wants(&self, level: Level) -> bool;
+    fn wants(&self, level: ContextLevel) -> bool;
 
     /// Whether the visitor drops items. If so, parents that become empty are dropped too.
     fn drops(&self) -> bool;
 
     /// Visits the current item and returns whether to keep it.
-    fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, EvalError>;
+    fn visit(
+        &mut self,
+        level: ContextLevel,
+        context: &mut EvalContext<'_>,
+    ) -> Result<bool, EvalError>;
 }
 
 /// Field numbers of a request's resource entries, and of the resource or scope within an entry.
@@ -55,8 +59,8 @@ enum EntryEncoding<'a> {
 struct RequestWalker<'a, 'v> {
     signal: Signal,
     output: OutputWriter<'a>,
-    context: Context<'a>,
-    visitor: &'v mut dyn Visitor,
+    context: EvalContext<'a>,
+    visitor: &'v mut dyn ItemVisitor,
 }
 
 /// Passes the items of a request to `visitor`, and returns the new request if anything changed. The
@@ -64,20 +68,20 @@ struct RequestWalker<'a, 'v> {
 pub(crate) fn walk<'a>(
     signal: Signal,
     body: &'a [u8],
-    client: &'a Client,
-    visitor: &mut dyn Visitor,
+    client: &'a ClientInfo,
+    visitor: &mut dyn ItemVisitor,
 ) -> Result<Option<Vec<u8>>, EvalError> {
     let mut walk = RequestWalker {
         signal,
         output: OutputWriter::new(body),
-        context: Context::new(client),
+        context: EvalContext::new(client),
         visitor,
     };
     let mut is_changed = false;
     for field in Fields::new(body) {
         match field.value.bytes() {
             Some(content) if field.number == RESOURCES => {
-                let outcome = walk.group(Level::Resource, field.raw, content)?;
+                let outcome = walk.group(ContextLevel::Resource, field.raw, content)?;
                 is_changed |= outcome != VisitOutcome::Same;
             }
             _ => walk.output.keep(field.raw),
@@ -87,33 +91,40 @@ pub(crate) fn walk<'a>(
 }
 
 impl<'a> RequestWalker<'a, '_> {
-    fn visit(&mut self, level: Level) -> Result<bool, EvalError> {
+    fn visit(&mut self, level: ContextLevel) -> Result<bool, EvalError> {
         if !self.visitor.wants(level) {
             return Ok(true);
         }
-        self.context.cache = Map::default();
+        self.context.cache = OrderedMap::default();
         self.visitor.visit(level, &mut self.context)
     }
 
     /// Visits a resource and its scopes, or a scope and its items.
     fn group(
         &mut self,
-        level: Level,
+        level: ContextLevel,
         raw: &[u8],
         content: &'a [u8],
     ) -> Result<VisitOutcome, EvalError> {
-        let is_resource = level == Level::Resource;
+        let is_resource = level == ContextLevel::Resource;
         let (number, entry, inner) = if is_resource {
-            (RESOURCES, Frame::ResourceEntry, Frame::Resource)
+            (
+                RESOURCES,
+                ContextFrame::ResourceEntry,
+                ContextFrame::Resource,
+            )
         } else {
-            (INNER, Frame::ScopeEntry, Frame::Scope)
+            (INNER, ContextFrame::ScopeEntry, ContextFrame::Scope)
         };
         let identity = self.enter(content, entry, inner);
         if !self.visit(level)? {
             return Ok(VisitOutcome::Gone);
         }
-        let wants = |level: &Level| self.visitor.wants(*level);
-        let goes_on = Level::ALL.iter().filter(|below| **below > level).any(wants);
+        let wants = |level: &ContextLevel| self.visitor.wants(*level);
+        let goes_on = ContextLevel::ALL
+            .iter()
+            .filter(|below| **below > level)
+            .any(wants);
         self.output.open(number, content.len());
         match (identity, self.context.frame(inner)) {
             (EntryEncoding::Absent, inner) if !inner.is_changed() => {}
@@ -132,7 +143,7 @@ impl<'a> RequestWalker<'a, '_> {
                 self.output.keep(field.raw);
                 VisitOutcome::Same
             } else if is_resource {
-                self.group(Level::Scope, field.raw, part)?
+                self.group(ContextLevel::Scope, field.raw, part)?
             } else {
                 self.item(Some(field.raw), Cow::Borrowed(part))?
             };
@@ -169,7 +180,12 @@ impl<'a> RequestWalker<'a, '_> {
     }
 
     /// Loads a resource or scope entry into the context.
-    fn enter(&mut self, content: &'a [u8], entry: Frame, inner: Frame) -> EntryEncoding<'a> {
+    fn enter(
+        &mut self,
+        content: &'a [u8],
+        entry: ContextFrame,
+        inner: ContextFrame,
+    ) -> EntryEncoding<'a> {
         let mut found = EntryEncoding::Absent;
         let mut identity = Cow::default();
         *self.context.frame_mut(entry) = EncodedRecord::frame(content, |field| {
@@ -200,37 +216,37 @@ impl<'a> RequestWalker<'a, '_> {
         content: Cow<'a, [u8]>,
     ) -> Result<VisitOutcome, EvalError> {
         let level = match self.signal {
-            Signal::Logs => Level::Log,
-            Signal::Traces => Level::Span,
-            Signal::Metrics => Level::Metric,
+            Signal::Logs => ContextLevel::Log,
+            Signal::Traces => ContextLevel::Span,
+            Signal::Metrics => ContextLevel::Metric,
         };
-        if level == Level::Metric {
+        if level == ContextLevel::Metric {
             self.context.addable += raw.map_or(0, |_| ADDABLE_PER_METRIC);
             let data = data_of(&content);
             self.context.kind = data.as_ref().map(|(kind, _)| *kind);
             let data = data.map_or_else(Cow::default, |(_, data)| data);
-            self.context.frame_mut(Frame::Data).reset(data);
+            self.context.frame_mut(ContextFrame::Data).reset(data);
         }
-        self.context.frame_mut(Frame::Item).reset(content);
+        self.context.frame_mut(ContextFrame::Item).reset(content);
         let stays = self.visit(level)?
             && match level {
-                Level::Span => self.events()?,
-                Level::Metric => self.points()?,
+                ContextLevel::Span => self.events()?,
+                ContextLevel::Metric => self.points()?,
                 _ => true,
             };
         if !stays {
             return Ok(VisitOutcome::Gone);
         }
         let context = &self.context;
-        let item = context.frame(Frame::Item);
-        let is_changed =
-            item.is_changed() || level == Level::Metric && context.frame(Frame::Data).is_changed();
+        let item = context.frame(ContextFrame::Item);
+        let is_changed = item.is_changed()
+            || level == ContextLevel::Metric && context.frame(ContextFrame::Data).is_changed();
         match raw {
             Some(raw) if !is_changed => {
                 self.output.keep(raw);
                 return Ok(VisitOutcome::Same);
             }
-            _ if level == Level::Metric => self.output.add(|out| {
+            _ if level == ContextLevel::Metric => self.output.add(|out| {
                 let mut metric = Vec::new();
                 context.write_metric(&mut metric);
                 write::bytes(out, INNER, &metric);
@@ -246,8 +262,13 @@ impl<'a> RequestWalker<'a, '_> {
 
     /// Visits the events of the current span. The span is kept even if all events are dropped.
     fn events(&mut self) -> Result<bool, EvalError> {
-        if self.visitor.wants(Level::SpanEvent) {
-            self.parts(Frame::Item, EVENTS, Frame::Part, Level::SpanEvent)?;
+        if self.visitor.wants(ContextLevel::SpanEvent) {
+            self.parts(
+                ContextFrame::Item,
+                EVENTS,
+                ContextFrame::Part,
+                ContextLevel::SpanEvent,
+            )?;
         }
         Ok(true)
     }
@@ -255,20 +276,27 @@ impl<'a> RequestWalker<'a, '_> {
     /// Visits the data points of the current metric.
     fn points(&mut self) -> Result<bool, EvalError> {
         let wants = |level| self.visitor.wants(level);
-        if self.context.kind.is_none() || !wants(Level::DataPoint) && !wants(Level::Exemplar) {
+        if self.context.kind.is_none()
+            || !wants(ContextLevel::DataPoint) && !wants(ContextLevel::Exemplar)
+        {
             return Ok(true);
         }
-        let left = self.parts(Frame::Data, POINTS, Frame::Part, Level::DataPoint)?;
+        let left = self.parts(
+            ContextFrame::Data,
+            POINTS,
+            ContextFrame::Part,
+            ContextLevel::DataPoint,
+        )?;
         Ok(left > 0 || !self.visitor.drops())
     }
 
     /// Visits the elements of a repeated field and returns how many remain.
     fn parts(
         &mut self,
-        whole: Frame,
+        whole: ContextFrame,
         number: u32,
-        part: Frame,
-        level: Level,
+        part: ContextFrame,
+        level: ContextLevel,
     ) -> Result<usize, EvalError> {
         let messages = self.context.frame(whole).taken(number);
         if messages.len() > LINEAR_SEARCH_MAX {
@@ -278,7 +306,7 @@ impl<'a> RequestWalker<'a, '_> {
         let mut changes = Vec::new();
         for (index, message) in messages.into_iter().enumerate() {
             self.context.frame_mut(part).reset(message);
-            if level == Level::SpanEvent {
+            if level == ContextLevel::SpanEvent {
                 self.context.index = Some(index as i64);
             }
             if !self.visit(level)? {
@@ -286,11 +314,16 @@ impl<'a> RequestWalker<'a, '_> {
                 changes.push((index, None));
                 continue;
             }
-            if level == Level::DataPoint
-                && self.visitor.wants(Level::Exemplar)
+            if level == ContextLevel::DataPoint
+                && self.visitor.wants(ContextLevel::Exemplar)
                 && let Some(exemplars) = self.context.kind.and_then(exemplars_of)
             {
-                self.parts(Frame::Part, exemplars, Frame::Exemplar, Level::Exemplar)?;
+                self.parts(
+                    ContextFrame::Part,
+                    exemplars,
+                    ContextFrame::Exemplar,
+                    ContextLevel::Exemplar,
+                )?;
             }
             let record = self.context.frame(part);
             if record.is_changed() {

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, env, io, thread::sleep, time::Duration};
 
-use profiler::{Demangle, FrameOrigin, Profiler, StackFrame};
+use profiler::{DemangleMode, FrameOrigin, Profiler, StackFrame};
 
 /// Samples per second.
 const RATE: u32 = 97;
@@ -42,7 +42,7 @@ fn main() -> io::Result<()> {
 
 fn name(frame: &StackFrame) -> String {
     match (&frame.function, &frame.origin) {
-        (Some(name), _) => Demangle::Simplified.name(name),
+        (Some(name), _) => DemangleMode::Simplified.name(name),
         (None, FrameOrigin::Binary(binary)) => format!("[{}+{:#x}]", binary.path, frame.address),
         (None, FrameOrigin::Kernel) => "[kernel]".to_owned(),
         (None, FrameOrigin::Unknown) => "[unknown]".to_owned(),

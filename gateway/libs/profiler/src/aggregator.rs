@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    FrameOrigin, ProcessProfile, Snapshot, StackFrame, StackTrace,
+    FrameOrigin, ProcessProfile, ProfileSnapshot, StackFrame, StackTrace,
     binaries::BinaryCache,
     kernel::KernelSymbols,
     perf_map,
@@ -280,7 +280,7 @@ impl SampleAggregator {
     }
 
     /// Symbolizes and returns the stacks sampled since the last call.
-    pub(crate) fn take(&mut self) -> Snapshot {
+    pub(crate) fn take(&mut self) -> ProfileSnapshot {
         let frames = self.name();
         let mut profiles: Vec<ProcessProfile> =
             self.ended.drain(..).map(ProcessStacks::take).collect();
@@ -308,7 +308,7 @@ impl SampleAggregator {
             .collect();
         self.binaries.retain(&used);
         self.stacks = 0;
-        Snapshot {
+        ProfileSnapshot {
             frames,
             profiles,
             lost: std::mem::take(&mut self.lost),

@@ -4,7 +4,7 @@ use cpp_demangle::{DemangleOptions, Symbol};
 
 /// How much detail a demangled name keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Demangle {
+pub enum DemangleMode {
     /// The mangled name.
     None,
     /// Without function or template parameters.
@@ -15,7 +15,7 @@ pub enum Demangle {
     Full,
 }
 
-impl Demangle {
+impl DemangleMode {
     /// Demangles `name`, or returns it unchanged if it is not mangled.
     pub fn name(self, name: &str) -> String {
         if self == Self::None {
@@ -73,22 +73,25 @@ mod tests {
         // std::vector<int, std::allocator<int> >::push_back(int const&)
         let name = "_ZNSt6vectorIiSaIiEE9push_backERKi";
         for (demangle, expected) in [
-            (Demangle::None, name),
-            (Demangle::Simplified, "std::vector::push_back"),
+            (DemangleMode::None, name),
+            (DemangleMode::Simplified, "std::vector::push_back"),
             (
-                Demangle::Templates,
+                DemangleMode::Templates,
                 "std::vector<int, std::allocator<int> >::push_back",
             ),
             (
-                Demangle::Full,
+                DemangleMode::Full,
                 "std::vector<int, std::allocator<int> >::push_back(int const&)",
             ),
         ] {
             assert_eq!(demangle.name(name), expected);
         }
         let rust = "_ZN4core3fmt9Formatter3pad17h1234567890abcdefE";
-        assert_eq!(Demangle::Simplified.name(rust), "core::fmt::Formatter::pad");
-        assert_eq!(Demangle::Full.name("main"), "main");
+        assert_eq!(
+            DemangleMode::Simplified.name(rust),
+            "core::fmt::Formatter::pad"
+        );
+        assert_eq!(DemangleMode::Full.name("main"), "main");
     }
 
     #[test]

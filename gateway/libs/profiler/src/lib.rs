@@ -20,7 +20,7 @@ mod unwind;
 use std::{io, sync::Arc, time::Duration};
 
 pub use binaries::BinaryImage;
-pub use demangle::Demangle;
+pub use demangle::DemangleMode;
 
 use aggregator::SampleAggregator;
 use perf_events::PerfEvents;
@@ -33,7 +33,7 @@ pub struct Profiler {
 
 /// The profiles of one collection interval.
 #[derive(Debug)]
-pub struct Snapshot {
+pub struct ProfileSnapshot {
     /// The frames that the stacks refer to.
     pub frames: Vec<StackFrame>,
     /// One profile per process.
@@ -126,7 +126,7 @@ impl Profiler {
     }
 
     /// Symbolizes and returns the stacks sampled since the last call.
-    pub fn take(&mut self) -> Snapshot {
+    pub fn take(&mut self) -> ProfileSnapshot {
         // A failure is retried at the next call.
         let _ = self.perf_events.follow();
         self.aggregator.take()

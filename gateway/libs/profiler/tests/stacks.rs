@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use profiler::{FrameOrigin, Profiler, Snapshot, StackFrame};
+use profiler::{FrameOrigin, ProfileSnapshot, Profiler, StackFrame};
 
 /// A child process that spins until it is dropped.
 struct BusyProcess(Child);
@@ -63,7 +63,7 @@ fn watch(profiler: &mut Profiler, pid: u32) {
     }
 }
 
-fn sample(profiler: &mut Profiler, pid: u32) -> Snapshot {
+fn sample(profiler: &mut Profiler, pid: u32) -> ProfileSnapshot {
     watch(profiler, pid);
     let taken = profiler.take();
     assert!(taken.profiles.iter().all(|profile| profile.pid == pid));
@@ -71,7 +71,7 @@ fn sample(profiler: &mut Profiler, pid: u32) -> Snapshot {
 }
 
 /// Returns the most frequent stack without its kernel frames.
-fn usual(taken: &Snapshot) -> Vec<&StackFrame> {
+fn usual(taken: &ProfileSnapshot) -> Vec<&StackFrame> {
     let stacks = taken.profiles.iter().flat_map(|profile| &profile.stacks);
     let usual = stacks.max_by_key(|stack| stack.samples).unwrap();
     let frames = usual.frames.iter();

@@ -3,7 +3,7 @@
 
 /// The quoting rules of a database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Dialect {
+pub enum SqlDialect {
     /// A backslash in a string escapes the next character.
     #[default]
     Other,
@@ -17,7 +17,7 @@ pub enum Dialect {
     SqlServer,
 }
 
-impl Dialect {
+impl SqlDialect {
     /// Looks up a database by its name in the semantic conventions or in instrumentation libraries.
     /// Returns `None` if it does not use SQL.
     pub fn of(system: &str) -> Option<Self> {
@@ -34,7 +34,7 @@ impl Dialect {
 
 /// The type of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum TokenKind {
     /// Whitespace.
     Space,
     /// A comment, including its delimiters.
@@ -59,7 +59,7 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SqlToken<'s> {
     /// The token's type.
-    pub kind: Kind,
+    pub kind: TokenKind,
     /// The source text.
     pub text: &'s str,
 }
@@ -67,12 +67,13 @@ pub struct SqlToken<'s> {
 impl SqlToken<'_> {
     /// Whether the token is this keyword or operator.
     pub fn is(&self, text: &str) -> bool {
-        matches!(self.kind, Kind::Word | Kind::Sign) && self.text.eq_ignore_ascii_case(text)
+        matches!(self.kind, TokenKind::Word | TokenKind::Sign)
+            && self.text.eq_ignore_ascii_case(text)
     }
 
     /// Whether the token can be an identifier.
     pub fn is_name(&self) -> bool {
-        matches!(self.kind, Kind::Word | Kind::Quoted)
+        matches!(self.kind, TokenKind::Word | TokenKind::Quoted)
     }
 }
 
@@ -83,7 +84,7 @@ const SIGNS: [&str; 18] = [
 ];
 
 /// Splits a statement into tokens.
-pub fn tokens(statement: &str, dialect: Dialect) -> impl Iterator<Item = SqlToken<'_>> {
+pub fn tokens(statement: &str, dialect: SqlDialect) -> impl Iterator<Item = SqlToken<'_>> {
     let mut rest = statement;
     std::iter::from_fn(move || {
         let first = rest.chars().next()?;
@@ -95,39 +96,44 @@ pub fn tokens(statement: &str, dialect: Dialect) -> impl Iterator<Item = SqlToke
 }
 
 /// Returns the type and byte length of the first token, which has at least one character.
-fn next(text: &str, first: char, dialect: Dialect) -> (Kind, usize) {
+fn next(text: &str, first: char, dialect: SqlDialect) -> (TokenKind, usize) {
     let second = text[first.len_utf8()..].chars().next();
-    let is_mysql = dialect == Dialect::MySql;
-    let escapes = matches!(dialect, Dialect::Other | Dialect::MySql);
+    let is_mysql = dialect == SqlDialect::MySql;
+    let escapes = matches!(dialect, SqlDialect::Other | SqlDialect::MySql);
     match (first, second) {
-        _ if first.is_whitespace() => (Kind::Space, span(text, char::is_whitespace)),
-        ('-', Some('-')) => (Kind::Comment, span(text, |letter| letter != '\n')),
-        ('#', _) if is_mysql => (Kind::Comment, span(text, |letter| letter != '\n')),
+        _ if first.is_whitespace() => (TokenKind::Space, span(text, char::is_whitespace)),
+        ('-', Some('-')) => (TokenKind::Comment, span(text, |letter| letter != '\n')),
+        ('#', _) if is_mysql => (TokenKind::Comment, span(text, |letter| letter != '\n')),
         ('/', Some('*')) => match text[2..].find("*/") {
-            Some(end) => (Kind::Comment, end + 4),
-            None => (Kind::Rest, text.len()),
+            Some(end) => (TokenKind::Comment, end + 4),
+            None => (TokenKind::Rest, text.len()),
         },
-        ('\'', _) => (Kind::Text, quoted(text, '\'', escapes)),
+        ('\'', _) => (TokenKind::Text, quoted(text, '\'', escapes)),
         // PostgreSQL recognizes backslash escapes only in such strings.
-        ('e' | 'E', Some('\'')) if dialect == Dialect::PostgreSql => {
-            (Kind::Text, 1 + quoted(&text[1..], '\'', true))
+        ('e' | 'E', Some('\'')) if dialect == SqlDialect::PostgreSql => {
+            (TokenKind::Text, 1 + quoted(&text[1..], '\'', true))
         }
-        ('"', _) if is_mysql => (Kind::Text, quoted(text, '"', true)),
-        ('"', _) => (Kind::Quoted, quoted(text, '"', false)),
-        ('`', _) => (Kind::Quoted, quoted(text, '`', false)),
-        ('[', _) if dialect == Dialect::SqlServer => (Kind::Quoted, quoted(text, ']', false)),
-        ('$', Some('0'..='9')) => (Kind::Parameter, 1 + span(&text[1..], is_digit)),
+        ('"', _) if is_mysql => (TokenKind::Text, quoted(text, '"', true)),
+        ('"', _) => (TokenKind::Quoted, quoted(text, '"', false)),
+        ('`', _) => (TokenKind::Quoted, quoted(text, '`', false)),
+        ('[', _) if dialect == SqlDialect::SqlServer => {
+            (TokenKind::Quoted, quoted(text, ']', false))
+        }
+        ('$', Some('0'..='9')) => (TokenKind::Parameter, 1 + span(&text[1..], is_digit)),
         ('$', _) if !is_mysql => dollars(text),
-        ('?', _) => (Kind::Parameter, 1),
+        ('?', _) => (TokenKind::Parameter, 1),
         ('@', Some(letter)) if is_word(letter) || letter == '@' => {
             let marks = span(text, |letter| letter == '@');
-            (Kind::Parameter, marks + span(&text[marks..], is_word))
+            (TokenKind::Parameter, marks + span(&text[marks..], is_word))
         }
-        ('0'..='9', _) | ('.', Some('0'..='9')) => (Kind::Number, number(text)),
-        _ if is_word(first) => (Kind::Word, span(text, is_word)),
+        ('0'..='9', _) | ('.', Some('0'..='9')) => (TokenKind::Number, number(text)),
+        _ if is_word(first) => (TokenKind::Word, span(text, is_word)),
         _ => {
             let sign = SIGNS.iter().find(|sign| text.starts_with(**sign));
-            (Kind::Sign, sign.map_or(first.len_utf8(), |sign| sign.len()))
+            (
+                TokenKind::Sign,
+                sign.map_or(first.len_utf8(), |sign| sign.len()),
+            )
         }
     }
 }
@@ -159,15 +165,15 @@ fn quoted(text: &str, quote: char, escapes: bool) -> usize {
 }
 
 /// A dollar-quoted string, delimited by `$$` or `$tag$`.
-fn dollars(text: &str) -> (Kind, usize) {
+fn dollars(text: &str) -> (TokenKind, usize) {
     let tag = 1 + span(&text[1..], |letter| is_word(letter) && letter != '$');
     if !text[tag..].starts_with('$') {
-        return (Kind::Sign, 1);
+        return (TokenKind::Sign, 1);
     }
     let tag = &text[..=tag];
     let end = text[tag.len()..].find(tag);
     let length = end.map_or(text.len(), |end| end + 2 * tag.len());
-    (Kind::Text, length)
+    (TokenKind::Text, length)
 }
 
 /// Byte length of a number such as `0x1f`, `1e-5` or `1_000`.
@@ -189,8 +195,8 @@ mod tests {
 
     use super::*;
 
-    fn shown(statement: &str, dialect: Dialect) -> Vec<String> {
-        let tokens = tokens(statement, dialect).filter(|token| token.kind != Kind::Space);
+    fn shown(statement: &str, dialect: SqlDialect) -> Vec<String> {
+        let tokens = tokens(statement, dialect).filter(|token| token.kind != TokenKind::Space);
         tokens
             .map(|token| format!("{:?} {}", token.kind, token.text))
             .collect()
@@ -201,7 +207,7 @@ mod tests {
         assert_eq!(
             shown(
                 r#"a."B c"<=-1.5e-3 E'it''s \' me' 'C:\' $1 $x$ ' $x$ /* * */ b--c"#,
-                Dialect::PostgreSql
+                SqlDialect::PostgreSql
             ),
             [
                 "Word a",
@@ -220,7 +226,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            shown("`a``b`=\"x\" @@c #d\n/* e", Dialect::MySql),
+            shown("`a``b`=\"x\" @@c #d\n/* e", SqlDialect::MySql),
             [
                 "Quoted `a``b`",
                 "Sign =",
@@ -236,7 +242,7 @@ mod tests {
         #[test]
         fn tokens_cover_the_input(statement in any::<String>(), mixed in "[-a1'\"`$/*#@?. é;(]{0,40}") {
             for text in [&statement, &mixed] {
-                for dialect in [Dialect::MySql, Dialect::PostgreSql, Dialect::SqlServer] {
+                for dialect in [SqlDialect::MySql, SqlDialect::PostgreSql, SqlDialect::SqlServer] {
                     let parts: Vec<&str> = tokens(text, dialect).map(|token| token.text).collect();
                     prop_assert!(parts.iter().all(|part| !part.is_empty()));
                     prop_assert_eq!(&parts.concat(), text);

@@ -12,6 +12,6 @@ mod words;
 
 pub use commands::{memcached, redis};
 pub use json::json;
-pub use lexer::Dialect;
+pub use lexer::SqlDialect;
 pub use sql::sql;
 pub use url::url;

@@ -1,36 +1,40 @@
 //! Sanitizes SQL statements.
 
-use crate::lexer::{Dialect, Kind, SqlToken, tokens};
+use crate::lexer::{SqlDialect, SqlToken, TokenKind, tokens};
 
 /// Replaces each literal, and each run of digits in an identifier, with `?`. Comments are kept.
-pub fn sql(statement: &str, dialect: Dialect) -> String {
+pub fn sql(statement: &str, dialect: SqlDialect) -> String {
     let mut sanitized = String::with_capacity(statement.len());
     let mut parts = tokens(statement, dialect).peekable();
     let mut before: Option<SqlToken<'_>> = None;
     while let Some(part) = parts.next() {
         let is_in_name = before.is_some_and(|before| before.text == ".");
         match part.kind {
-            Kind::Space | Kind::Comment | Kind::Rest => sanitized.push_str(part.text),
-            Kind::Text => {
+            TokenKind::Space | TokenKind::Comment | TokenKind::Rest => {
+                sanitized.push_str(part.text)
+            }
+            TokenKind::Text => {
                 // Keep a type prefix such as `N` or `E`.
                 let mark = part.text.chars().next().filter(char::is_ascii_alphabetic);
                 sanitized.extend(mark);
                 sanitized.push('?');
             }
             // A table name can start with a digit.
-            Kind::Number if part.text.starts_with('.') && before.is_some_and(|it| it.is_name()) => {
+            TokenKind::Number
+                if part.text.starts_with('.') && before.is_some_and(|it| it.is_name()) =>
+            {
                 add_name(part.text, &mut sanitized);
             }
-            Kind::Parameter if part.text.starts_with('@') => sanitized.push_str(part.text),
-            Kind::Number | Kind::Parameter => sanitized.push('?'),
-            Kind::Word if !is_in_name && is_value(part.text) => sanitized.push('?'),
-            Kind::Word | Kind::Quoted => add_name(part.text, &mut sanitized),
+            TokenKind::Parameter if part.text.starts_with('@') => sanitized.push_str(part.text),
+            TokenKind::Number | TokenKind::Parameter => sanitized.push('?'),
+            TokenKind::Word if !is_in_name && is_value(part.text) => sanitized.push('?'),
+            TokenKind::Word | TokenKind::Quoted => add_name(part.text, &mut sanitized),
             // The sign is part of the number.
-            Kind::Sign if matches!(part.text, "+" | "-") => {
-                let next = parts.next_if(|next| next.kind == Kind::Number);
+            TokenKind::Sign if matches!(part.text, "+" | "-") => {
+                let next = parts.next_if(|next| next.kind == TokenKind::Number);
                 sanitized.push_str(next.map_or(part.text, |_| "?"));
             }
-            Kind::Sign => sanitized.push_str(part.text),
+            TokenKind::Sign => sanitized.push_str(part.text),
         }
         before = Some(part);
     }
@@ -104,7 +108,7 @@ mod tests {
             ),
             ("SELECT", "SELECT"),
         ] {
-            assert_eq!(sql(before, Dialect::Other), after, "{before}");
+            assert_eq!(sql(before, SqlDialect::Other), after, "{before}");
         }
     }
 
@@ -117,31 +121,34 @@ mod tests {
             ("mssql", "a = ? and b = ? and c = \"z\""),
         ] {
             assert_eq!(
-                sql(statement, Dialect::of(system).unwrap()),
+                sql(statement, SqlDialect::of(system).unwrap()),
                 expected,
                 "{system}"
             );
         }
-        assert_eq!(sql("a = E'x\\' b' # 1", Dialect::PostgreSql), "a = E? # ?");
-        assert_eq!(sql("a = \"x\" # 1", Dialect::MySql), "a = ? # 1");
         assert_eq!(
-            sql("[t 1].[b] = N'x'", Dialect::SqlServer),
+            sql("a = E'x\\' b' # 1", SqlDialect::PostgreSql),
+            "a = E? # ?"
+        );
+        assert_eq!(sql("a = \"x\" # 1", SqlDialect::MySql), "a = ? # 1");
+        assert_eq!(
+            sql("[t 1].[b] = N'x'", SqlDialect::SqlServer),
             "[t ?].[b] = N?"
         );
         // The last letter of a keyword is not a string prefix.
         assert_eq!(
-            sql("a LIKE'x\\' and b = 'y'", Dialect::PostgreSql),
+            sql("a LIKE'x\\' and b = 'y'", SqlDialect::PostgreSql),
             "a LIKE? and b = ?"
         );
-        assert_eq!(Dialect::of("redis"), None);
+        assert_eq!(SqlDialect::of("redis"), None);
     }
 
     proptest! {
         #[test]
         fn string_contents_never_leak(before in "[a-z =(]{0,9}", text in "[^'\\\\]{0,20}", statement: String) {
-            let shown = sql(&format!("{before}= '\u{1}{text}'"), Dialect::Other);
+            let shown = sql(&format!("{before}= '\u{1}{text}'"), SqlDialect::Other);
             prop_assert!(!shown.contains('\u{1}'), "{shown}");
-            for dialect in [Dialect::Other, Dialect::MySql, Dialect::SqlServer] {
+            for dialect in [SqlDialect::Other, SqlDialect::MySql, SqlDialect::SqlServer] {
                 sql(&statement, dialect);
             }
         }

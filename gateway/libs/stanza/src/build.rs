@@ -5,15 +5,15 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use ottl::Compile;
 
 use crate::{
-    ConfigError, FILE_PATH, Field, Labels, SettingError, Value,
+    AttributeTemplates, ConfigError, EntryField, FILE_PATH, SettingError, Value,
     expression::Expression,
     operators::{
         parse,
-        recombine::{Recombine, Rule},
+        recombine::{BoundaryRule, RecombineOperator},
         transform,
     },
-    pipeline::{Kind, Operator, Pipeline, Route},
-    settings::Settings,
+    pipeline::{Operator, OperatorKind, OperatorPipeline, OperatorRoute},
+    settings::OperatorSettings,
 };
 
 /// Default size limit for a container log line that is reassembled from parts.
@@ -30,7 +30,7 @@ struct UnlinkedOperator {
     place: usize,
 }
 
-pub(crate) fn pipeline(all: &[Value], compile: Compile) -> Result<Pipeline, ConfigError> {
+pub(crate) fn pipeline(all: &[Value], compile: Compile) -> Result<OperatorPipeline, ConfigError> {
     let (mut unlinked, mut unknown) = (Vec::new(), Vec::new());
     for (place, value) in all.iter().enumerate() {
         let made = operator(value, place, compile, &mut unlinked, &mut unknown);
@@ -42,7 +42,7 @@ pub(crate) fn pipeline(all: &[Value], compile: Compile) -> Result<Pipeline, Conf
 fn connect(
     mut unlinked: Vec<UnlinkedOperator>,
     unknown: Vec<String>,
-) -> Result<Pipeline, ConfigError> {
+) -> Result<OperatorPipeline, ConfigError> {
     let mut places = HashMap::new();
     for (at, pending) in unlinked.iter_mut().enumerate() {
         let id = pending.operator.id.clone();
@@ -68,7 +68,7 @@ fn connect(
     };
     for (at, pending) in unlinked.iter_mut().enumerate() {
         pending.operator.outputs = find(&pending.outputs, at + 1, pending.place)?;
-        if let Kind::Router(routes) = &mut pending.operator.kind {
+        if let OperatorKind::Router(routes) = &mut pending.operator.kind {
             for (route, ids) in routes.iter_mut().zip(&pending.routes) {
                 route.outputs = find(ids, at + 1, pending.place)?;
             }
@@ -83,7 +83,7 @@ fn connect(
         let why = format!("operator '{}' is part of a cycle", operators[at].id);
         return Err(ConfigError::new(place_of[at], SettingError::invalid(why)));
     }
-    Ok(Pipeline {
+    Ok(OperatorPipeline {
         operators,
         unknown: unknown.into(),
     })
@@ -95,7 +95,9 @@ fn has_cycle(operators: &[Operator], start: usize) -> bool {
     let mut next = vec![start];
     while let Some(operator) = next.pop().and_then(|at| operators.get(at)) {
         let routes = match &operator.kind {
-            Kind::Router(routes) => routes.iter().flat_map(|route| &route.outputs).collect(),
+            OperatorKind::Router(routes) => {
+                routes.iter().flat_map(|route| &route.outputs).collect()
+            }
             _ => Vec::new(),
         };
         for output in operator.outputs.iter().chain(routes) {
@@ -118,8 +120,8 @@ fn operator(
     unlinked: &mut Vec<UnlinkedOperator>,
     unknown: &mut Vec<String>,
 ) -> Result<(), SettingError> {
-    let settings = Settings::new(value)?;
-    let name = Settings::required("type", settings.text("type")?)?;
+    let settings = OperatorSettings::new(value)?;
+    let name = OperatorSettings::required("type", settings.text("type")?)?;
     let mut routes = Vec::new();
     let within = |error: SettingError| error.within(name);
     let kind = kind(name, &settings, compile, &mut routes).map_err(within)?;
@@ -139,7 +141,7 @@ fn operator(
     let condition = condition.filter(|source| !source.is_empty());
     let condition = condition.map(|source| Expression::new(source, compile));
     let id = settings.text("id").map_err(within)?.unwrap_or(name);
-    let outputs = texts(&settings, "output").map_err(within)?;
+    let outputs = string_list(&settings, "output").map_err(within)?;
     let mut pending = |id: String, kind, condition, outputs, routes| {
         unlinked.push(UnlinkedOperator {
             operator: Operator {
@@ -163,11 +165,11 @@ fn operator(
             .bytes("max_log_size", CONTAINER_BYTES_MAX)
             .map_err(within)?;
         pending(id.to_owned(), kind, condition, Vec::new(), routes);
-        let parts = Kind::Recombine(Recombine {
-            rule: Rule::Marked,
-            field: Field::BODY,
+        let parts = OperatorKind::Recombine(RecombineOperator {
+            rule: BoundaryRule::Marked,
+            field: EntryField::BODY,
             between: String::new(),
-            source: Field::attribute(FILE_PATH),
+            source: EntryField::attribute(FILE_PATH),
             keeps_newest: false,
             parts_max: 0,
             unmatched_max: 0,
@@ -187,9 +189,9 @@ fn operator(
     Ok(())
 }
 
-fn texts(settings: &Settings<'_>, name: &str) -> Result<Vec<String>, SettingError> {
+fn string_list(settings: &OperatorSettings<'_>, name: &str) -> Result<Vec<String>, SettingError> {
     Ok(settings
-        .texts(name)?
+        .strings(name)?
         .into_iter()
         .map(str::to_owned)
         .collect())
@@ -197,10 +199,10 @@ fn texts(settings: &Settings<'_>, name: &str) -> Result<Vec<String>, SettingErro
 
 fn kind(
     name: &str,
-    settings: &Settings<'_>,
+    settings: &OperatorSettings<'_>,
     compile: Compile,
     routes: &mut Vec<Vec<String>>,
-) -> Result<Kind, SettingError> {
+) -> Result<OperatorKind, SettingError> {
     let change = match name {
         "add" => transform::add(settings, compile),
         "assign_keys" => transform::assign_keys(settings),
@@ -213,7 +215,7 @@ fn kind(
         "json_parser" => parse::json(settings),
         "key_value_parser" => parse::key_value(settings),
         "move" => transform::copy(settings, true),
-        "noop" => Ok(Box::new(|_: &mut crate::Entry| Ok(())) as _),
+        "noop" => Ok(Box::new(|_: &mut crate::LogEntry| Ok(())) as _),
         "recombine" => return recombine(settings, compile),
         "regex_parser" => parse::regex(settings, compile),
         "regex_replace" => transform::regex_replace(settings, compile),
@@ -223,7 +225,7 @@ fn kind(
         // Strings in entries are always valid UTF-8.
         "sanitize_utf8" => {
             settings.value("field");
-            Ok(Box::new(|_: &mut crate::Entry| Ok(())) as _)
+            Ok(Box::new(|_: &mut crate::LogEntry| Ok(())) as _)
         }
         "scope_name_parser" => parse::scope_name(settings),
         "severity_parser" => parse::severity(settings),
@@ -237,69 +239,75 @@ fn kind(
         )),
         _ => Err(SettingError::invalid("unsupported operator type")),
     };
-    change.map(Kind::Change)
+    change.map(OperatorKind::Change)
 }
 
-fn filter(settings: &Settings<'_>, compile: Compile) -> Result<Kind, SettingError> {
-    let condition = Settings::required("expr", settings.text("expr")?)?;
+fn filter(settings: &OperatorSettings<'_>, compile: Compile) -> Result<OperatorKind, SettingError> {
+    let condition = OperatorSettings::required("expr", settings.text("expr")?)?;
     let share = settings.share("drop_ratio")?.unwrap_or(1.0);
-    Ok(Kind::Filter(Expression::new(condition, compile)?, share))
+    Ok(OperatorKind::Filter(
+        Expression::new(condition, compile)?,
+        share,
+    ))
 }
 
 fn router(
-    settings: &Settings<'_>,
+    settings: &OperatorSettings<'_>,
     compile: Compile,
     outputs: &mut Vec<Vec<String>>,
-) -> Result<Kind, SettingError> {
+) -> Result<OperatorKind, SettingError> {
     let listed = match settings.value("routes") {
         Some(Value::Array(routes)) => routes.as_slice(),
         _ => &[],
     };
     let mut routes = Vec::new();
     for route in listed {
-        let route = Settings::new(route)?;
-        let condition = Settings::required("expr", route.text("expr")?)?;
+        let route = OperatorSettings::new(route)?;
+        let condition = OperatorSettings::required("expr", route.text("expr")?)?;
         let attributes = route.inside("attributes")?;
-        let attributes = attributes.iter().flat_map(Settings::entries);
+        let attributes = attributes.iter().flat_map(OperatorSettings::entries);
         let attributes = attributes.filter_map(|(name, value)| Some((name, value.as_str()?)));
-        let to = texts(&route, "output")?;
+        let to = string_list(&route, "output")?;
         if to.is_empty() {
             return Err(SettingError::invalid(
                 "missing required field 'output' of a route",
             ));
         }
         outputs.push(to);
-        routes.push(Route {
+        routes.push(OperatorRoute {
             condition: Some(Expression::new(condition, compile)?),
-            labels: Labels::new(attributes, [], compile)?,
+            labels: AttributeTemplates::new(attributes, [], compile)?,
             outputs: Vec::new(),
         });
     }
-    let default = texts(settings, "default")?;
+    let default = string_list(settings, "default")?;
     if !default.is_empty() {
         outputs.push(default);
-        routes.push(Route {
+        routes.push(OperatorRoute {
             condition: None,
-            labels: Labels::default(),
+            labels: AttributeTemplates::default(),
             outputs: Vec::new(),
         });
     }
     if routes.is_empty() {
         Err(SettingError::Missing("routes".to_owned()))
     } else {
-        Ok(Kind::Router(routes))
+        Ok(OperatorKind::Router(routes))
     }
 }
 
-fn recombine(settings: &Settings<'_>, compile: Compile) -> Result<Kind, SettingError> {
+fn recombine(
+    settings: &OperatorSettings<'_>,
+    compile: Compile,
+) -> Result<OperatorKind, SettingError> {
     let condition = |name| -> Result<_, SettingError> {
         let source = settings.text(name)?.filter(|source| !source.is_empty());
         let condition = source.map(|source| Expression::new(source, compile));
         Ok(condition.transpose()?)
     };
     let rule = match (condition("is_first_entry")?, condition("is_last_entry")?) {
-        (Some(first), None) => Rule::First(first),
-        (None, Some(last)) => Rule::Last(last),
+        (Some(first), None) => BoundaryRule::First(first),
+        (None, Some(last)) => BoundaryRule::Last(last),
         (None, None) => {
             return Err(SettingError::invalid(
                 "one of is_first_entry and is_last_entry must be set",
@@ -322,11 +330,14 @@ fn recombine(settings: &Settings<'_>, compile: Compile) -> Result<Kind, SettingE
     };
     let source = settings.field("source_identifier", false)?;
     let patience = settings.duration("force_flush_period", Duration::from_secs(5))?;
-    Ok(Kind::Recombine(Recombine {
+    Ok(OperatorKind::Recombine(RecombineOperator {
         rule,
-        field: Settings::required("combine_field", settings.field("combine_field", false)?)?,
+        field: OperatorSettings::required(
+            "combine_field",
+            settings.field("combine_field", false)?,
+        )?,
         between: settings.text("combine_with")?.unwrap_or("\n").to_owned(),
-        source: source.unwrap_or_else(|| Field::attribute(FILE_PATH)),
+        source: source.unwrap_or_else(|| EntryField::attribute(FILE_PATH)),
         keeps_newest,
         parts_max: settings.count("max_batch_size", 1000)?,
         unmatched_max: settings.count("max_unmatched_batch_size", 100)?,

@@ -9,11 +9,11 @@ use protos::otlp::{
     resource::v1::Resource,
 };
 
-use crate::{Entry, Map, Value};
+use crate::{LogEntry, Map, Value};
 
 /// Encodes entries as an `ExportLogsServiceRequest`, grouped by resource and scope.
 #[must_use]
-pub fn encode(entries: Vec<Entry>) -> Vec<u8> {
+pub fn encode(entries: Vec<LogEntry>) -> Vec<u8> {
     let mut resources: Vec<ResourceLogs> = Vec::new();
     let mut scopes: HashMap<(String, String), (usize, usize)> = HashMap::new();
     let mut known: HashMap<String, usize> = HashMap::new();
@@ -55,7 +55,7 @@ pub fn encode(entries: Vec<Entry>) -> Vec<u8> {
     request.encode_to_vec()
 }
 
-fn record(entry: Entry) -> LogRecord {
+fn record(entry: LogEntry) -> LogRecord {
     let text = if entry.severity_text.is_empty() {
         entry.severity.name().to_uppercase()
     } else {
@@ -99,7 +99,7 @@ fn record(entry: Entry) -> LogRecord {
     }
 }
 
-/// Recovers the bytes of a raw body; see [`Entry::is_raw`].
+/// Recovers the bytes of a raw body; see [`LogEntry::is_raw`].
 fn bytes(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     for letter in text.chars() {

@@ -6,7 +6,7 @@ use crate::{Map, Value};
 
 /// A log entry, before it is encoded as a log record.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Entry {
+pub struct LogEntry {
     /// The parsed timestamp, in Unix nanoseconds.
     pub timestamp: Option<i64>,
     /// When the entry was read, in Unix nanoseconds.
@@ -68,7 +68,7 @@ impl Severity {
     }
 }
 
-impl Entry {
+impl LogEntry {
     /// Creates an entry that has only a body.
     #[must_use]
     pub fn new(body: impl Into<Value>, observed: i64, lines: (u64, u64)) -> Self {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use ottl::{RegexError, TimeFormatError, TimeParseError};
 
-use crate::Field;
+use crate::EntryField;
 
 /// An operator's configuration is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -162,10 +162,10 @@ pub struct OperatorError {
 pub enum EntryError {
     /// The field to transform is missing.
     #[error("field {0} does not exist on the entry")]
-    MissingField(Field),
+    MissingField(EntryField),
     /// The field to parse is missing.
     #[error("the entry has no field {0} to parse")]
-    MissingInput(Field),
+    MissingInput(EntryField),
     /// An expression failed.
     #[error(transparent)]
     Expression(#[from] ExpressionError),

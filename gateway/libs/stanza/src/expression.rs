@@ -14,23 +14,23 @@ use std::{borrow::Cow, sync::Arc};
 use ottl::Compile;
 use regex::Regex;
 
-use crate::{Entry, ExpressionError, Value, field::Root};
-use collections::Predicate;
-use functions::Function;
+use crate::{ExpressionError, LogEntry, Value, field::FieldRoot};
+use collections::PredicateFunction;
+use functions::BuiltinFunction;
 
 /// A compiled expression.
 #[derive(Clone, Debug)]
 pub(crate) struct Expression {
     source: String,
-    root: Arc<Node>,
+    root: Arc<ExpressionNode>,
 }
 
 /// A node of the syntax tree.
 #[derive(Debug)]
-enum Node {
+enum ExpressionNode {
     Literal(Value),
     /// The entry's body, attributes or resource.
-    Root(Root),
+    Root(FieldRoot),
     /// `#`, the current element in a predicate.
     Element,
     /// `#index` in a predicate.
@@ -45,7 +45,7 @@ enum Node {
     /// A `let` variable, by the number of bindings declared after it.
     Variable(usize),
     /// A chain of comparisons such as `1 < x <= 5`.
-    Chain(Box<Self>, Vec<(Operator, Self)>),
+    Chain(Box<Self>, Vec<(BinaryOperator, Self)>),
     /// A method of a time or duration. The first argument is the receiver.
     Method(time::Method, Vec<Self>),
     Array(Vec<Self>),
@@ -63,19 +63,19 @@ enum Node {
     },
     Not(Box<Self>),
     Minus(Box<Self>),
-    Binary(Operator, Box<Self>, Box<Self>),
+    Binary(BinaryOperator, Box<Self>, Box<Self>),
     /// A match against a literal regular expression.
     Matches(Box<Self>, Regex),
     /// A match against a computed regular expression.
     MatchesSome(Box<Self>, Box<Self>, Compile),
     Choice(Box<Self>, Box<Self>, Box<Self>),
-    Call(&'static Function, Vec<Self>),
+    Call(&'static BuiltinFunction, Vec<Self>),
     /// A function that evaluates a predicate for each element of an array. The arguments start with the predicate.
-    Each(Predicate, Box<Self>, Vec<Self>),
+    Each(PredicateFunction, Box<Self>, Vec<Self>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Operator {
+enum BinaryOperator {
     Or,
     And,
     Equal,
@@ -119,8 +119,11 @@ impl Expression {
     ///
     /// # Errors
     /// Fails if an operand has the wrong type.
-    pub(crate) fn value<'e>(&'e self, entry: &'e Entry) -> Result<Cow<'e, Value>, ExpressionError> {
-        let mut value = self.root.value(&run::Scope::of(entry));
+    pub(crate) fn value<'e>(
+        &'e self,
+        entry: &'e LogEntry,
+    ) -> Result<Cow<'e, Value>, ExpressionError> {
+        let mut value = self.root.value(&run::EvalScope::of(entry));
         if let Ok(Cow::Owned(value)) = &mut value {
             time::stringify(value);
         }
@@ -134,7 +137,7 @@ impl Expression {
     ///
     /// # Errors
     /// Fails if evaluation fails or the result is not a boolean.
-    pub(crate) fn is_true(&self, entry: &Entry) -> Result<bool, ExpressionError> {
+    pub(crate) fn is_true(&self, entry: &LogEntry) -> Result<bool, ExpressionError> {
         match &*self.value(entry)? {
             Value::Bool(value) => Ok(*value),
             other => Err(ExpressionError::NotBoolean {
@@ -155,8 +158,8 @@ mod tests {
         Regex::new(source).map_err(ottl::RegexError::new)
     }
 
-    fn entry() -> Entry {
-        let mut entry = Entry::new(
+    fn entry() -> LogEntry {
+        let mut entry = LogEntry::new(
             json!({"msg": "GET /a", "n": 5, "list": [1, 2, 3]}),
             0,
             (0, 0),

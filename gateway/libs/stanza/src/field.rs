@@ -2,24 +2,24 @@
 
 use std::fmt;
 
-use crate::{Entry, FieldError, Map, Value};
+use crate::{FieldError, LogEntry, Map, Value};
 
 /// A reference to a field of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Field {
-    pub(crate) root: Root,
+pub struct EntryField {
+    pub(crate) root: FieldRoot,
     pub(crate) keys: Vec<String>,
 }
 
 /// The top-level part of an entry that contains a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Root {
+pub(crate) enum FieldRoot {
     Body,
     Attributes,
     Resource,
 }
 
-impl Root {
+impl FieldRoot {
     pub(crate) fn named(name: &str) -> Option<Self> {
         match name {
             "body" | "$" => Some(Self::Body),
@@ -29,7 +29,7 @@ impl Root {
         }
     }
 
-    pub(crate) fn of(self, entry: &Entry) -> &Value {
+    pub(crate) fn of(self, entry: &LogEntry) -> &Value {
         match self {
             Self::Body => &entry.body,
             Self::Attributes => &entry.attributes,
@@ -37,7 +37,7 @@ impl Root {
         }
     }
 
-    fn of_mut(self, entry: &mut Entry) -> &mut Value {
+    fn of_mut(self, entry: &mut LogEntry) -> &mut Value {
         match self {
             Self::Body => &mut entry.body,
             Self::Attributes => &mut entry.attributes,
@@ -46,16 +46,16 @@ impl Root {
     }
 }
 
-impl Field {
+impl EntryField {
     /// The whole body.
     pub(crate) const BODY: Self = Self {
-        root: Root::Body,
+        root: FieldRoot::Body,
         keys: Vec::new(),
     };
 
     /// All attributes.
     pub(crate) const ATTRIBUTES: Self = Self {
-        root: Root::Attributes,
+        root: FieldRoot::Attributes,
         keys: Vec::new(),
     };
 
@@ -63,7 +63,7 @@ impl Field {
     #[must_use]
     pub fn attribute(name: &str) -> Self {
         Self {
-            root: Root::Attributes,
+            root: FieldRoot::Attributes,
             keys: vec![name.to_owned()],
         }
     }
@@ -75,11 +75,11 @@ impl Field {
     pub fn new(text: &str, may_be_root: bool) -> Result<Self, FieldError> {
         let mut keys = split(text).map_err(FieldError::Syntax)?.into_iter();
         let first = keys.next().unwrap_or_default();
-        let root = Root::named(&first)
+        let root = FieldRoot::named(&first)
             .filter(|_| first != "$")
             .ok_or(FieldError::UnknownRoot)?;
         let keys: Vec<String> = keys.collect();
-        if keys.is_empty() && root != Root::Body && !may_be_root {
+        if keys.is_empty() && root != FieldRoot::Body && !may_be_root {
             return Err(FieldError::BareRoot(first));
         }
         Ok(Self { root, keys })
@@ -87,14 +87,14 @@ impl Field {
 
     /// Returns the field's value.
     #[must_use]
-    pub fn get<'e>(&self, entry: &'e Entry) -> Option<&'e Value> {
+    pub fn get<'e>(&self, entry: &'e LogEntry) -> Option<&'e Value> {
         let root = self.root.of(entry);
         self.keys.iter().try_fold(root, |value, key| value.get(key))
     }
 
     /// Sets the field. An object is merged into an existing one, and any other value on the path is
     /// replaced.
-    pub fn set(&self, entry: &mut Entry, value: Value) {
+    pub fn set(&self, entry: &mut LogEntry, value: Value) {
         let mut place = self.root.of_mut(entry);
         for key in &self.keys {
             place = object(place).entry(key.as_str()).or_insert(Value::Null);
@@ -102,17 +102,17 @@ impl Field {
         match value {
             Value::Object(entries) => object(place).extend(entries),
             // The attributes and the resource must remain objects.
-            _ if self.keys.is_empty() && self.root != Root::Body => {}
+            _ if self.keys.is_empty() && self.root != FieldRoot::Body => {}
             value => *place = value,
         }
     }
 
     /// Removes and returns the field's value.
-    pub fn take(&self, entry: &mut Entry) -> Option<Value> {
+    pub fn take(&self, entry: &mut LogEntry) -> Option<Value> {
         let mut place = self.root.of_mut(entry);
         let Some((last, before)) = self.keys.split_last() else {
             let left = match self.root {
-                Root::Body => Value::Null,
+                FieldRoot::Body => Value::Null,
                 _ => Value::Object(Map::new()),
             };
             return Some(std::mem::replace(place, left));
@@ -146,12 +146,12 @@ fn object(place: &mut Value) -> &mut Map<String, Value> {
     }
 }
 
-impl fmt::Display for Field {
+impl fmt::Display for EntryField {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.root {
-            Root::Body => "body",
-            Root::Attributes => "attributes",
-            Root::Resource => "resource",
+            FieldRoot::Body => "body",
+            FieldRoot::Attributes => "attributes",
+            FieldRoot::Resource => "resource",
         })?;
         let has_points = self.keys.iter().any(|key| key.contains('.'));
         self.keys.iter().try_for_each(|key| {
@@ -235,21 +235,21 @@ mod tests {
             ("body['x']y", None),
             ("body.", None),
         ] {
-            let field = Field::new(text, false).ok();
+            let field = EntryField::new(text, false).ok();
             assert_eq!(
                 field.map(|field| field.to_string()).as_deref(),
                 expected,
                 "{text}"
             );
         }
-        assert!(Field::new("attributes", true).is_ok());
+        assert!(EntryField::new("attributes", true).is_ok());
     }
 
     #[test]
     fn objects_are_merged_and_other_values_replaced() {
-        let mut entry = Entry::new("text", 0, (0, 0));
-        let set = |entry: &mut Entry, field, value| {
-            Field::new(field, true).unwrap().set(entry, value);
+        let mut entry = LogEntry::new("text", 0, (0, 0));
+        let set = |entry: &mut LogEntry, field, value| {
+            EntryField::new(field, true).unwrap().set(entry, value);
         };
         set(&mut entry, "attributes", json!({"a": 1}));
         set(&mut entry, "attributes", json!({"b": {"c": 2}}));
@@ -261,12 +261,12 @@ mod tests {
         );
         set(&mut entry, "body.m", json!("n"));
         assert_eq!(entry.body, json!({"m": "n"}));
-        let taken = Field::new("attributes.b.c", false)
+        let taken = EntryField::new("attributes.b.c", false)
             .unwrap()
             .take(&mut entry);
         assert_eq!(taken, Some(json!(2)));
         assert_eq!(
-            Field::ATTRIBUTES.take(&mut entry),
+            EntryField::ATTRIBUTES.take(&mut entry),
             Some(json!({"a": {"x": 4}, "b": {"d": 3}}))
         );
         assert_eq!(entry.attributes, json!({}));

@@ -5,7 +5,7 @@
 //!                                  └ some buffer an entry until it is complete
 //! ```
 //!
-//! Each entry records the lines that it came from. [`State::ready`] uses this to tell the reader
+//! Each entry records the lines that it came from. [`PipelineState::ready`] uses this to tell the reader
 //! which lines are fully processed, so that it can resume at the right line after a crash. This
 //! crate does no I/O.
 
@@ -26,14 +26,14 @@ pub mod syslog;
 mod template;
 
 pub use encode::encode;
-pub use entry::{Entry, Severity};
+pub use entry::{LogEntry, Severity};
 pub use error::{
     ConfigError, EntryError, ExpressionError, FieldError, LabelError, OperatorError, SettingError,
 };
-pub use field::Field;
-pub use pipeline::{Pipeline, State};
-pub use splitter::{Boundary, Piece, Split, Splitter};
-pub use template::Labels;
+pub use field::EntryField;
+pub use pipeline::{OperatorPipeline, PipelineState};
+pub use splitter::{EntryBoundary, EntrySplitter, Piece, SplitConfig};
+pub use template::AttributeTemplates;
 
 /// Entries and operator settings hold JSON values.
 pub use serde_json::{Map, Value};

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use ottl::Compile;
 
 use crate::{
-    ConfigError, Entry, EntryError, OperatorError, Value, build,
+    ConfigError, EntryError, LogEntry, OperatorError, Value, build,
     expression::Expression,
-    operators::recombine::{Batch, Recombine, RecombineError},
+    operators::recombine::{PendingBatch, RecombineError, RecombineOperator},
 };
 
 /// Maximum number of errors retained until they are collected. A misconfigured operator fails on
@@ -16,7 +16,7 @@ const FAILURES_MAX: usize = 16;
 
 /// A configured sequence of operators.
 #[derive(Clone)]
-pub struct Pipeline {
+pub struct OperatorPipeline {
     pub(crate) operators: Arc<[Operator]>,
     pub(crate) unknown: Arc<[String]>,
 }
@@ -24,7 +24,7 @@ pub struct Pipeline {
 /// An operator and its outputs.
 pub(crate) struct Operator {
     pub(crate) id: String,
-    pub(crate) kind: Kind,
+    pub(crate) kind: OperatorKind,
     /// Entries that do not match this skip the operator.
     pub(crate) condition: Option<Expression>,
     pub(crate) drops_on_error: bool,
@@ -34,41 +34,41 @@ pub(crate) struct Operator {
 }
 
 /// Modifies an entry.
-pub(crate) type Change = Box<dyn Fn(&mut Entry) -> Result<(), EntryError> + Send + Sync>;
+pub(crate) type Change = Box<dyn Fn(&mut LogEntry) -> Result<(), EntryError> + Send + Sync>;
 
-pub(crate) enum Kind {
+pub(crate) enum OperatorKind {
     Change(Change),
     /// Drops a fraction of the matching entries.
     Filter(Expression, f64),
     /// Sends each entry along the first matching route.
-    Router(Vec<Route>),
-    Recombine(Recombine),
+    Router(Vec<OperatorRoute>),
+    Recombine(RecombineOperator),
 }
 
-pub(crate) struct Route {
+pub(crate) struct OperatorRoute {
     pub(crate) condition: Option<Expression>,
-    pub(crate) labels: crate::Labels,
+    pub(crate) labels: crate::AttributeTemplates,
     pub(crate) outputs: Vec<usize>,
 }
 
 /// The entries of one source that are in the pipeline.
 #[derive(Debug, Default)]
-pub struct State {
+pub struct PipelineState {
     /// Incomplete entries, by the index of the operator that holds them and by source.
-    pub(crate) held: BTreeMap<(usize, String), Batch>,
-    done: Vec<Entry>,
+    pub(crate) held: BTreeMap<(usize, String), PendingBatch>,
+    done: Vec<LogEntry>,
     dropped: BTreeMap<&'static str, u64>,
     failures: Vec<OperatorError>,
 }
 
-impl fmt::Debug for Pipeline {
+impl fmt::Debug for OperatorPipeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ids = self.operators.iter().map(|operator| &operator.id);
         f.debug_list().entries(ids).finish()
     }
 }
 
-impl Pipeline {
+impl OperatorPipeline {
     /// Builds a pipeline from operator settings, each of which is an object with a `type`.
     ///
     /// # Errors
@@ -84,38 +84,42 @@ impl Pipeline {
     }
 
     /// Sends an entry through the operators.
-    pub fn take(&self, entry: Entry, state: &mut State) {
+    pub fn process(&self, entry: LogEntry, state: &mut PipelineState) {
         self.send(0, entry, state);
     }
 
     /// Whether [`flush`](Self::flush) would release any entry.
     #[must_use]
-    pub fn has_late(&self, now: i64, state: &State) -> bool {
+    pub fn has_late(&self, now: i64, state: &PipelineState) -> bool {
         let mut held = state.held.iter();
         held.any(|((place, _), batch)| {
             let operator = self.operators.get(*place);
             let kind = operator.map(|operator| &operator.kind);
-            matches!(kind, Some(Kind::Recombine(recombine)) if recombine.is_expired(batch, now))
+            matches!(kind, Some(OperatorKind::Recombine(recombine)) if recombine.is_expired(batch, now))
         })
     }
 
     /// Releases incomplete entries whose flush period has elapsed. `now` is in Unix nanoseconds.
-    pub fn flush(&self, now: i64, state: &mut State) {
+    pub fn flush(&self, now: i64, state: &mut PipelineState) {
         self.release(state, |recombine, batch| recombine.is_expired(batch, now));
     }
 
     /// Releases all incomplete entries, at the end of the input.
-    pub fn finish(&self, state: &mut State) {
+    pub fn finish(&self, state: &mut PipelineState) {
         // A later operator may buffer an entry that an earlier one releases.
         while !state.held.is_empty() {
             self.release(state, |_, _| true);
         }
     }
 
-    fn release(&self, state: &mut State, is_due: impl Fn(&Recombine, &Batch) -> bool) {
+    fn release(
+        &self,
+        state: &mut PipelineState,
+        is_due: impl Fn(&RecombineOperator, &PendingBatch) -> bool,
+    ) {
         let due = state.held.iter().filter(|((place, _), batch)| {
             match self.operators.get(*place).map(|operator| &operator.kind) {
-                Some(Kind::Recombine(recombine)) => is_due(recombine, batch),
+                Some(OperatorKind::Recombine(recombine)) => is_due(recombine, batch),
                 _ => true,
             }
         });
@@ -128,13 +132,13 @@ impl Pipeline {
     }
 
     /// Sends an entry to the outputs of an operator.
-    pub(crate) fn forward(&self, from: usize, entry: Entry, state: &mut State) {
+    pub(crate) fn forward(&self, from: usize, entry: LogEntry, state: &mut PipelineState) {
         if let Some(operator) = self.operators.get(from) {
             self.send_all(&operator.outputs, entry, state);
         }
     }
 
-    fn send_all(&self, to: &[usize], entry: Entry, state: &mut State) {
+    fn send_all(&self, to: &[usize], entry: LogEntry, state: &mut PipelineState) {
         let Some((last, others)) = to.split_last() else {
             return state.drop("unrouted");
         };
@@ -144,7 +148,7 @@ impl Pipeline {
         self.send(*last, entry, state);
     }
 
-    fn send(&self, to: usize, mut entry: Entry, state: &mut State) {
+    fn send(&self, to: usize, mut entry: LogEntry, state: &mut PipelineState) {
         let Some(operator) = self.operators.get(to) else {
             return state.done.push(entry);
         };
@@ -156,24 +160,26 @@ impl Pipeline {
             Ok(false) => Ok(()),
             Err(error) => Err(error.into()),
             Ok(true) => match &operator.kind {
-                Kind::Change(change) => change(&mut entry),
-                Kind::Filter(condition, share) => match condition.is_true(&entry) {
+                OperatorKind::Change(change) => change(&mut entry),
+                OperatorKind::Filter(condition, share) => match condition.is_true(&entry) {
                     Ok(true) if *share >= 1.0 || rand::random::<f64>() < *share => {
                         return state.drop("filtered");
                     }
                     worked => worked.map(drop).map_err(EntryError::from),
                 },
-                Kind::Router(routes) => return self.route(operator, routes, entry, state),
-                Kind::Recombine(recombine) => match recombine.take(self, to, entry, state) {
-                    Ok(()) => return,
-                    Err(RecombineError {
-                        entry: returned,
-                        source,
-                    }) => {
-                        entry = *returned;
-                        Err(source)
+                OperatorKind::Router(routes) => return self.route(operator, routes, entry, state),
+                OperatorKind::Recombine(recombine) => {
+                    match recombine.add_entry(self, to, entry, state) {
+                        Ok(()) => return,
+                        Err(RecombineError {
+                            entry: returned,
+                            source,
+                        }) => {
+                            entry = *returned;
+                            Err(source)
+                        }
                     }
-                },
+                }
             },
         };
         if let Err(error) = worked {
@@ -185,7 +191,13 @@ impl Pipeline {
         self.send_all(&operator.outputs, entry, state);
     }
 
-    fn route(&self, operator: &Operator, routes: &[Route], mut entry: Entry, state: &mut State) {
+    fn route(
+        &self,
+        operator: &Operator,
+        routes: &[OperatorRoute],
+        mut entry: LogEntry,
+        state: &mut PipelineState,
+    ) {
         for route in routes {
             let is_meant = match &route.condition {
                 Some(condition) => condition.is_true(&entry),
@@ -206,7 +218,7 @@ impl Pipeline {
     }
 }
 
-impl State {
+impl PipelineState {
     fn fail(&mut self, operator: &Operator, source: EntryError) {
         if !operator.is_quiet && self.failures.len() < FAILURES_MAX {
             let operator = operator.id.clone();
@@ -243,8 +255,8 @@ impl State {
     /// Returns the entries that can be delivered, and the first line that is not yet complete:
     /// `next`, or an earlier line that is still in the pipeline. Entries that include that line or
     /// a later one are held back, because they would be read again after a crash.
-    pub fn ready(&mut self, next: u64) -> (Vec<Entry>, u64) {
-        let held = self.held.values().map(Batch::first_line);
+    pub fn ready(&mut self, next: u64) -> (Vec<LogEntry>, u64) {
+        let held = self.held.values().map(PendingBatch::first_line);
         let mut bound = held.min().unwrap_or(next).min(next);
         loop {
             let waiting = self.done.iter().filter(|entry| entry.lines.1 >= bound);
@@ -254,7 +266,7 @@ impl State {
                 None => break,
             }
         }
-        let is_ready = |entry: &mut Entry| entry.lines.1 < bound;
+        let is_ready = |entry: &mut LogEntry| entry.lines.1 < bound;
         let ready = self.done.extract_if(.., is_ready).collect();
         (ready, bound)
     }

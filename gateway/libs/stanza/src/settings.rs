@@ -2,15 +2,15 @@
 
 use std::{cell::RefCell, time::Duration};
 
-use crate::{Field, Map, SettingError, Value, duration};
+use crate::{EntryField, Map, SettingError, Value, duration};
 
 /// An operator's settings. Tracks which of them were read.
-pub(crate) struct Settings<'s> {
+pub(crate) struct OperatorSettings<'s> {
     values: &'s Map<String, Value>,
     asked: RefCell<Vec<&'s str>>,
 }
 
-impl<'s> Settings<'s> {
+impl<'s> OperatorSettings<'s> {
     /// # Errors
     /// Fails if `value` is not an object.
     pub(crate) fn new(value: &'s Value) -> Result<Self, SettingError> {
@@ -102,9 +102,9 @@ impl<'s> Settings<'s> {
         &self,
         name: &str,
         may_be_root: bool,
-    ) -> Result<Option<Field>, SettingError> {
+    ) -> Result<Option<EntryField>, SettingError> {
         let text = self.text(name)?;
-        let field = text.map(|text| Field::new(text, may_be_root));
+        let field = text.map(|text| EntryField::new(text, may_be_root));
         field
             .transpose()
             .map_err(|error| SettingError::field(name, error))
@@ -121,7 +121,7 @@ impl<'s> Settings<'s> {
     }
 
     /// Reads a list of strings, or a single string.
-    pub(crate) fn texts(&self, name: &str) -> Result<Vec<&'s str>, SettingError> {
+    pub(crate) fn strings(&self, name: &str) -> Result<Vec<&'s str>, SettingError> {
         let found = self.read(name, "a list of strings", |value| match value {
             Value::Array(values) => values.iter().map(Value::as_str).collect(),
             value => Some(vec![value.as_str()?]),

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use regex::Regex;
 
-/// Settings of a [`Splitter`].
+/// Settings of a [`EntrySplitter`].
 #[derive(Clone, Debug)]
-pub struct Split {
+pub struct SplitConfig {
     /// How entries are delimited.
-    pub boundary: Boundary,
+    pub boundary: EntryBoundary,
     /// Whether the text that matches the pattern is removed.
     pub omits_pattern: bool,
     /// Whether leading whitespace is preserved.
@@ -21,7 +21,7 @@ pub struct Split {
 
 /// The delimiter of entries.
 #[derive(Clone, Debug, Default)]
-pub enum Boundary {
+pub enum EntryBoundary {
     /// Each line is an entry.
     #[default]
     Line,
@@ -36,7 +36,7 @@ pub type Piece = (String, (u64, u64));
 
 /// Buffers the lines of one source until they form an entry.
 #[derive(Debug, Default)]
-pub struct Splitter {
+pub struct EntrySplitter {
     text: String,
     /// Length of the prefix of `text` that was already returned. It is removed when the next line is added.
     consumed: usize,
@@ -49,7 +49,7 @@ pub struct Splitter {
 /// Number of trailing lines that are searched for a boundary after each new line.
 const RECENT_LINES: usize = 4;
 
-impl Split {
+impl SplitConfig {
     fn trimmed<'t>(&self, text: &'t str) -> &'t str {
         const WHITESPACE: [char; 4] = ['\r', '\n', '\t', ' '];
         let text = if self.keeps_leading {
@@ -67,13 +67,13 @@ impl Split {
     /// Returns the range of the first entry in `text`, and the offset of the next one.
     fn first(&self, text: &str, is_all: bool) -> Option<((usize, usize), usize)> {
         match &self.boundary {
-            Boundary::Line => {
+            EntryBoundary::Line => {
                 let end = text.find('\n');
                 let without_cr = |end: usize| end - usize::from(text[..end].ends_with('\r'));
                 let end = end.map(|end| ((0, without_cr(end)), end + 1));
                 end.or((is_all && !text.is_empty()).then_some(((0, text.len()), text.len())))
             }
-            Boundary::Start(pattern) => {
+            EntryBoundary::Start(pattern) => {
                 let rest = (is_all && !text.is_empty()).then_some(text.len());
                 let Some(first) = pattern.find(text) else {
                     return rest.map(|end| ((0, end), end));
@@ -92,7 +92,8 @@ impl Split {
                 let next = pattern.find_at(text, from).map(|next| next.start());
                 next.or(rest).map(|next| ((start, next), next))
             }
-            Boundary::End(pattern) => match pattern.find(text).filter(|found| found.end() > 0) {
+            EntryBoundary::End(pattern) => match pattern.find(text).filter(|found| found.end() > 0)
+            {
                 // The match may grow with more input.
                 Some(found) if found.end() == text.len() && !is_all && !text.ends_with('\n') => {
                     None
@@ -111,7 +112,7 @@ impl Split {
     }
 }
 
-impl Splitter {
+impl EntrySplitter {
     /// Appends a line. Line numbers must not decrease.
     pub fn push(&mut self, line: &str, number: u64) {
         if self.consumed > 0 {
@@ -131,7 +132,7 @@ impl Splitter {
     }
 
     /// Returns the next complete entry. With `is_all`, the remaining text counts as complete.
-    pub fn next(&mut self, split: &Split, is_all: bool) -> Option<Piece> {
+    pub fn next(&mut self, split: &SplitConfig, is_all: bool) -> Option<Piece> {
         if !is_all && !self.may_have_entry(split) {
             return None;
         }
@@ -172,8 +173,8 @@ impl Splitter {
     ///
     /// A match that spans more than [`RECENT_LINES`] lines is found by the full search that runs whenever the pending text has
     /// doubled, or when it is flushed.
-    fn may_have_entry(&self, split: &Split) -> bool {
-        let (Boundary::Start(pattern) | Boundary::End(pattern)) = &split.boundary else {
+    fn may_have_entry(&self, split: &SplitConfig) -> bool {
+        let (EntryBoundary::Start(pattern) | EntryBoundary::End(pattern)) = &split.boundary else {
             return true;
         };
         let pending = self.text.len() - self.consumed;
@@ -209,8 +210,8 @@ impl Splitter {
 mod tests {
     use super::*;
 
-    fn split(boundary: Boundary) -> Split {
-        Split {
+    fn split(boundary: EntryBoundary) -> SplitConfig {
+        SplitConfig {
             boundary,
             omits_pattern: false,
             keeps_leading: false,
@@ -219,17 +220,17 @@ mod tests {
         }
     }
 
-    fn start(pattern: &str) -> Boundary {
-        Boundary::Start(Regex::new(&format!("(?m){pattern}")).unwrap())
+    fn start(pattern: &str) -> EntryBoundary {
+        EntryBoundary::Start(Regex::new(&format!("(?m){pattern}")).unwrap())
     }
 
-    fn end(pattern: &str) -> Boundary {
-        Boundary::End(Regex::new(&format!("(?m){pattern}")).unwrap())
+    fn end(pattern: &str) -> EntryBoundary {
+        EntryBoundary::End(Regex::new(&format!("(?m){pattern}")).unwrap())
     }
 
     /// Returns the entries completed by `lines`, and those returned by the final flush.
-    fn pieces(split: &Split, lines: &[&str]) -> (Vec<Piece>, Vec<Piece>) {
-        let mut splitter = Splitter::default();
+    fn pieces(split: &SplitConfig, lines: &[&str]) -> (Vec<Piece>, Vec<Piece>) {
+        let mut splitter = EntrySplitter::default();
         let mut found = Vec::new();
         for (number, line) in (1..).zip(lines) {
             splitter.push(line, number);
@@ -249,13 +250,13 @@ mod tests {
 
     #[test]
     fn lines_are_trimmed() {
-        let (found, rest) = pieces(&split(Boundary::Line), &["a", "", "  b\t", "c d"]);
+        let (found, rest) = pieces(&split(EntryBoundary::Line), &["a", "", "  b\t", "c d"]);
         assert_eq!(found, made(&[("a", 1, 1), ("b", 3, 3), ("c d", 4, 4)]));
         assert!(rest.is_empty());
-        let kept = Split {
+        let kept = SplitConfig {
             keeps_leading: true,
             keeps_trailing: true,
-            ..split(Boundary::Line)
+            ..split(EntryBoundary::Line)
         };
         assert_eq!(pieces(&kept, &["  b "]).0, made(&[("  b ", 1, 1)]));
     }
@@ -271,7 +272,7 @@ mod tests {
             ("LOG 3", 4, 4),
         ];
         assert_eq!((found, rest), (made(&expected), made(&[("LOG 4", 5, 5)])));
-        let omits = Split {
+        let omits = SplitConfig {
             omits_pattern: true,
             ..split(start("^LOG"))
         };
@@ -295,7 +296,7 @@ mod tests {
     #[test]
     fn long_entries_are_split_at_character_boundaries() {
         let long = "0123456789012345678ä-end";
-        let (found, _) = pieces(&split(Boundary::Line), &[long]);
+        let (found, _) = pieces(&split(EntryBoundary::Line), &[long]);
         assert_eq!(
             found,
             made(&[("0123456789012345678", 1, 1), ("ä-end", 1, 1)])
@@ -310,20 +311,20 @@ mod tests {
         let lines = ["a\r", "END\r", "b\r", "END\r"];
         let (found, _) = pieces(&split(end(r"END\r\n")), &lines);
         assert_eq!(found, made(&[("a\r\nEND", 1, 2), ("b\r\nEND", 3, 4)]));
-        let kept = Split {
+        let kept = SplitConfig {
             keeps_trailing: true,
-            ..split(Boundary::Line)
+            ..split(EntryBoundary::Line)
         };
         assert_eq!(pieces(&kept, &["a \r"]).0, made(&[("a ", 1, 1)]));
     }
 
     #[test]
     fn long_entries_are_searched_a_logarithmic_number_of_times() {
-        let split = Split {
+        let split = SplitConfig {
             bytes_max: 1 << 20,
             ..split(start(r"^\S"))
         };
-        let mut splitter = Splitter::default();
+        let mut splitter = EntrySplitter::default();
         let mut searches = 0;
         for number in 1..=4096 {
             splitter.push(if number == 1 { "first" } else { " more" }, number);
@@ -337,7 +338,7 @@ mod tests {
 
     #[test]
     fn matches_across_many_lines_are_found() {
-        let split = Split {
+        let split = SplitConfig {
             bytes_max: 1000,
             ..split(end(r"(?s)<.*?>"))
         };

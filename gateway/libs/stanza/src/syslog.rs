@@ -4,6 +4,6 @@ mod frames;
 mod message;
 mod time;
 
-pub use frames::{Frames, Framing};
-pub use message::{Cisco, Message, Priority};
+pub use frames::{FrameDecoder, FramingConfig};
+pub use message::{CiscoOptions, SyslogMessage, SyslogPriority};
 pub use time::SyslogTime;

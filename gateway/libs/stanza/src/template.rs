@@ -3,19 +3,20 @@
 use ottl::Compile;
 
 use crate::{
-    Entry, ExpressionError, Field, LabelError, Value, expression::Expression, field::Root,
+    EntryField, ExpressionError, LabelError, LogEntry, Value, expression::Expression,
+    field::FieldRoot,
 };
 
 const BEGIN: &str = "EXPR(";
 
 #[derive(Clone, Debug)]
-pub(crate) struct Template {
+pub(crate) struct StringTemplate {
     /// Literal text, each followed by an expression.
     parts: Vec<(String, Expression)>,
     end: String,
 }
 
-impl Template {
+impl StringTemplate {
     /// # Errors
     /// Fails if an expression is invalid.
     pub(crate) fn new(source: &str, compile: Compile) -> Result<Self, ExpressionError> {
@@ -38,7 +39,7 @@ impl Template {
 
     /// # Errors
     /// Fails if an expression fails or does not return a string.
-    pub(crate) fn text(&self, entry: &Entry) -> Result<String, ExpressionError> {
+    pub(crate) fn text(&self, entry: &LogEntry) -> Result<String, ExpressionError> {
         let mut text = String::new();
         for (before, expression) in &self.parts {
             text.push_str(before);
@@ -56,9 +57,9 @@ impl Template {
 
 /// Attributes that are added to every entry.
 #[derive(Clone, Debug, Default)]
-pub struct Labels(Vec<(Field, Template)>);
+pub struct AttributeTemplates(Vec<(EntryField, StringTemplate)>);
 
-impl Labels {
+impl AttributeTemplates {
     /// Compiles entry and resource attributes, whose values may contain expressions.
     ///
     /// # Errors
@@ -68,13 +69,15 @@ impl Labels {
         resource: impl IntoIterator<Item = (&'t str, &'t str)>,
         compile: Compile,
     ) -> Result<Self, LabelError> {
-        let attributes = attributes.into_iter().map(|pair| (Root::Attributes, pair));
-        let resource = resource.into_iter().map(|pair| (Root::Resource, pair));
+        let attributes = attributes
+            .into_iter()
+            .map(|pair| (FieldRoot::Attributes, pair));
+        let resource = resource.into_iter().map(|pair| (FieldRoot::Resource, pair));
         let labels = attributes.chain(resource).map(|(root, (name, value))| {
             let keys = vec![name.to_owned()];
-            let template = Template::new(value, compile);
+            let template = StringTemplate::new(value, compile);
             Ok((
-                Field { root, keys },
+                EntryField { root, keys },
                 template.map_err(|source| LabelError {
                     name: name.to_owned(),
                     source,
@@ -88,7 +91,7 @@ impl Labels {
     ///
     /// # Errors
     /// Fails if an expression fails. The other attributes are still added.
-    pub fn apply(&self, entry: &mut Entry) -> Result<(), ExpressionError> {
+    pub fn apply(&self, entry: &mut LogEntry) -> Result<(), ExpressionError> {
         let mut failed = Ok(());
         for (field, template) in &self.0 {
             match template.text(entry) {
@@ -109,14 +112,15 @@ mod tests {
     #[test]
     fn embedded_expressions_are_evaluated() {
         let compile: Compile = |source| regex::Regex::new(source).map_err(ottl::RegexError::new);
-        let mut entry = Entry::new("hello", 0, (0, 0));
+        let mut entry = LogEntry::new("hello", 0, (0, 0));
         let labels = [
             ("plain", "a) EXPR b"),
             ("one", "EXPR(upper(body))"),
             ("two", "<EXPR(body)|EXPR(len(body) == 5 ? 'five' : 'x')>"),
             ("open", "EXPR(body"),
         ];
-        let labels = Labels::new(labels, [("host", "EXPR('h' + \"1\")")], compile).unwrap();
+        let labels =
+            AttributeTemplates::new(labels, [("host", "EXPR('h' + \"1\")")], compile).unwrap();
         assert_eq!(labels.apply(&mut entry), Ok(()));
         let expected = json!({
             "plain": "a) EXPR b", "one": "HELLO", "two": "<hello|five>", "open": "EXPR(body"
@@ -125,8 +129,8 @@ mod tests {
             (entry.attributes.clone(), entry.resource.clone()),
             (expected, json!({"host": "h1"}))
         );
-        let number = Labels::new([("n", "EXPR(1)")], [], compile).unwrap();
+        let number = AttributeTemplates::new([("n", "EXPR(1)")], [], compile).unwrap();
         assert!(number.apply(&mut entry).is_err());
-        assert!(Labels::new([("n", "EXPR(1 +)")], [], compile).is_err());
+        assert!(AttributeTemplates::new([("n", "EXPR(1 +)")], [], compile).is_err());
     }
 }

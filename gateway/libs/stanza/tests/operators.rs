@@ -3,28 +3,28 @@
 #![cfg(test)]
 
 use serde_json::json;
-use stanza::{Entry, Pipeline, Severity, State, Value};
+use stanza::{LogEntry, OperatorPipeline, PipelineState, Severity, Value};
 
 const OBSERVED: i64 = 1_700_000_000_000_000_000;
 
-fn pipeline(operators: Value) -> Result<Pipeline, stanza::ConfigError> {
-    Pipeline::new(operators.as_array().unwrap(), |source| {
+fn pipeline(operators: Value) -> Result<OperatorPipeline, stanza::ConfigError> {
+    OperatorPipeline::new(operators.as_array().unwrap(), |source| {
         regex::Regex::new(source).map_err(ottl::RegexError::new)
     })
 }
 
 /// Runs one operator on an entry. Returns the output and whether it failed.
-fn run(operator: Value, entry: Entry) -> (Option<Entry>, bool) {
+fn run(operator: Value, entry: LogEntry) -> (Option<LogEntry>, bool) {
     let pipeline = pipeline(json!([operator])).unwrap_or_else(|error| panic!("{}", error.source));
-    let mut state = State::default();
-    pipeline.take(entry, &mut state);
+    let mut state = PipelineState::default();
+    pipeline.process(entry, &mut state);
     pipeline.finish(&mut state);
     let failed = !state.take_failures().is_empty();
     (state.ready(u64::MAX).0.pop(), failed)
 }
 
-fn entry(body: Value, attributes: Value) -> Entry {
-    let mut entry = Entry::new(body, OBSERVED, (1, 1));
+fn entry(body: Value, attributes: Value) -> LogEntry {
+    let mut entry = LogEntry::new(body, OBSERVED, (1, 1));
     entry.attributes = attributes;
     entry
 }
@@ -370,12 +370,12 @@ fn partial_container_lines_are_joined() {
         ("2024-04-13T07:59:37.505201171Z stdout F", 1),
     ];
     let pipeline = pipeline(json!([{"type": "container"}])).unwrap();
-    let mut state = State::default();
+    let mut state = PipelineState::default();
     let mut found = Vec::new();
     for (number, (line, expected)) in (1..).zip(lines) {
         let mut entry = entry(json!(line), json!({"log.file.path": POD}));
         entry.lines = (number, number);
-        pipeline.take(entry, &mut state);
+        pipeline.process(entry, &mut state);
         let (entries, bound) = state.ready(number + 1);
         assert_eq!(entries.len(), expected, "{line}");
         let first_part = if (3..5).contains(&number) {
@@ -430,9 +430,9 @@ fn container_streams_are_joined_separately() {
         docker("stderr", "end\n"),
     ];
     let pipeline = pipeline(json!([{"type": "container"}])).unwrap();
-    let mut state = State::default();
+    let mut state = PipelineState::default();
     for line in lines {
-        pipeline.take(
+        pipeline.process(
             entry(json!(line), json!({"log.file.path": POD})),
             &mut state,
         );
@@ -477,11 +477,11 @@ fn recombine(settings: Value, bodies: &[&str]) -> (Vec<(String, u64, u64)>, usiz
         .unwrap()
         .extend(settings.as_object().unwrap().clone());
     let pipeline = pipeline(json!([operator])).unwrap();
-    let mut state = State::default();
+    let mut state = PipelineState::default();
     for (number, body) in (1..).zip(bodies) {
         let mut entry = entry(json!(body), json!({"n": number}));
         entry.lines = (number, number);
-        pipeline.take(entry, &mut state);
+        pipeline.process(entry, &mut state);
     }
     let before = state.done();
     pipeline.finish(&mut state);
@@ -541,8 +541,8 @@ fn incomplete_entry_is_flushed_after_period() {
         "type": "recombine", "combine_field": "body", "is_last_entry": "false", "force_flush_period": "1s"
     });
     let pipeline = pipeline(json!([operator])).unwrap();
-    let mut state = State::default();
-    pipeline.take(entry(json!("x"), json!({})), &mut state);
+    let mut state = PipelineState::default();
+    pipeline.process(entry(json!("x"), json!({})), &mut state);
     for (after, expected) in [(999_999_999, 0), (1_000_000_000, 1)] {
         let now = OBSERVED + after;
         assert_eq!(pipeline.has_late(now, &state), expected == 1);
@@ -564,11 +564,11 @@ fn router_selects_outputs() {
         {"id": "last", "type": "add", "field": "attributes.last", "value": true},
     ]);
     let pipeline = pipeline(operators).unwrap();
-    let mut state = State::default();
+    let mut state = PipelineState::default();
     for (number, body) in (1..).zip(["{\"a\": 1}", "noise", "text"]) {
         let mut entry = entry(json!(body), json!({}));
         entry.lines = (number, number);
-        pipeline.take(entry, &mut state);
+        pipeline.process(entry, &mut state);
     }
     let (entries, bound) = state.ready(4);
     let attributes: Vec<Value> = entries.into_iter().map(|entry| entry.attributes).collect();

@@ -12,7 +12,7 @@ use crate::{FileSystem, position};
 
 /// A compression format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum ArchiveFormat {
     /// RFC 1952.
     Gzip,
     /// RFC 1950.
@@ -43,7 +43,7 @@ const UNSUPPORTED_MAGIC: [&[u8]; 10] = [
 /// Chunk size for skipping decompressed data.
 const SKIP_BYTES: usize = 64 << 10;
 
-impl Format {
+impl ArchiveFormat {
     /// Returns the format that a file extension indicates.
     pub(crate) fn of_extension(extension: &str) -> Option<Self> {
         match extension {
@@ -83,7 +83,7 @@ pub(crate) struct FileContents<D: FileSystem> {
 
 /// The state of a decompressor, which can only read forward from the start.
 struct Decompressor {
-    format: Format,
+    format: ArchiveFormat,
     reader: Option<Box<dyn Read + Send>>,
     /// Number of decompressed bytes read so far.
     offset: u64,
@@ -100,7 +100,7 @@ pub(crate) struct FileFingerprint {
 }
 
 impl<D: FileSystem> FileContents<D> {
-    pub(crate) fn new(disk: Arc<D>, file: D::File, format: Option<Format>) -> Self {
+    pub(crate) fn new(disk: Arc<D>, file: D::File, format: Option<ArchiveFormat>) -> Self {
         let decompressor = format.map(|format| Decompressor {
             format,
             reader: None,
@@ -199,11 +199,11 @@ impl Decompressor {
             self.offset = 0;
             self.is_whole = false;
             self.reader = Some(match self.format {
-                Format::Gzip => Box::new(MultiGzDecoder::new(file)),
-                Format::Zlib => Box::new(ZlibDecoder::new(file)),
-                Format::Bzip2 => Box::new(MultiBzDecoder::new(file)),
-                Format::Zstandard => Box::new(zstd::Decoder::new(file)?),
-                Format::Other => {
+                ArchiveFormat::Gzip => Box::new(MultiGzDecoder::new(file)),
+                ArchiveFormat::Zlib => Box::new(ZlibDecoder::new(file)),
+                ArchiveFormat::Bzip2 => Box::new(MultiBzDecoder::new(file)),
+                ArchiveFormat::Zstandard => Box::new(zstd::Decoder::new(file)?),
+                ArchiveFormat::Other => {
                     let why = "unsupported compression format";
                     return Err(io::Error::new(ErrorKind::Unsupported, why));
                 }

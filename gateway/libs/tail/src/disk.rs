@@ -89,7 +89,7 @@ pub struct FileStat {
 
 /// The host's filesystem.
 #[derive(Clone, Copy, Debug)]
-pub struct System;
+pub struct HostFileSystem;
 
 /// An open file. When descriptors run short it is reopened for each read, because a process without
 /// free descriptors cannot make connections either.
@@ -133,7 +133,7 @@ impl FileHandle {
         if let Some(file) = &self.held {
             return FileStat::of(&file.metadata()?);
         }
-        let found = System.stat(&self.path);
+        let found = HostFileSystem.stat(&self.path);
         found
             .ok()
             .filter(|stat| stat.id == self.id)
@@ -172,7 +172,7 @@ pub fn nanoseconds(time: SystemTime) -> u64 {
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
-impl FileSystem for System {
+impl FileSystem for HostFileSystem {
     type File = FileHandle;
 
     fn stat(&self, path: &Path) -> io::Result<FileStat> {
@@ -233,21 +233,21 @@ mod tests {
             let handle = FileHandle::new(&path, File::open(&path).unwrap(), most).unwrap();
             assert_eq!(handle.held.is_some(), is_held);
             let mut bytes = [0; 8];
-            assert_eq!(System.read(&handle, 4, &mut bytes).unwrap(), 4);
+            assert_eq!(HostFileSystem.read(&handle, 4, &mut bytes).unwrap(), 4);
             assert_eq!(&bytes[..4], b"two\n");
             assert_eq!(
-                System.stat_open(&handle).unwrap(),
-                System.stat(&path).unwrap()
+                HostFileSystem.stat_open(&handle).unwrap(),
+                HostFileSystem.stat(&path).unwrap()
             );
 
             std::fs::rename(&path, &renamed).unwrap();
             for is_there in [false, true] {
-                let read = System
+                let read = HostFileSystem
                     .read(&handle, 0, &mut bytes)
                     .map_err(|error| error.kind());
                 let stale = Err(io::ErrorKind::StaleNetworkFileHandle);
                 assert_eq!(read, if is_held { Ok(8) } else { stale }, "{is_there}");
-                assert_eq!(System.stat_open(&handle).is_ok(), is_held);
+                assert_eq!(HostFileSystem.stat_open(&handle).is_ok(), is_held);
                 std::fs::write(&path, "another\n").unwrap();
             }
         }

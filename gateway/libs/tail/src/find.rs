@@ -10,7 +10,7 @@ use std::{
 use encoding_rs::Encoding;
 
 use crate::{
-    FileStat, FileSystem, Format, ReadPosition, Start, TailNotice, Tailer,
+    ArchiveFormat, FileStat, FileSystem, ReadPosition, TailNotice, TailStart, Tailer,
     archive::{FileContents, FileFingerprint},
     lines::{encoding_of, last_end},
     log::{EofAction, file_version},
@@ -71,12 +71,12 @@ impl<D: FileSystem> Tailer<D> {
                 // missing.
                 let is_known = self.looked_for.replace(None) == Some(None);
                 let part = match self.start {
-                    Start::At(place) if !is_known => self.renamed(&place, now),
+                    TailStart::At(place) if !is_known => self.renamed(&place, now),
                     _ => None,
                 };
                 let Some(part) = part else {
-                    if self.start == Start::Beginning && error.kind() == ErrorKind::NotFound {
-                        self.start = Start::New { since: now };
+                    if self.start == TailStart::Beginning && error.kind() == ErrorKind::NotFound {
+                        self.start = TailStart::New { since: now };
                     }
                     self.report_error(&error);
                     return false;
@@ -86,12 +86,12 @@ impl<D: FileSystem> Tailer<D> {
             }
         };
         if let Some(older) = self.begun_before(&stat, now) {
-            self.start = Start::Beginning;
+            self.start = TailStart::Beginning;
             self.enter(older, false);
             return true;
         }
         match self.start {
-            Start::At(place) => self.open_at(place, text, stat, now),
+            TailStart::At(place) => self.open_at(place, text, stat, now),
             _ => match self.first(text, stat, now) {
                 Some(part) => {
                     self.enter(part, true);
@@ -104,7 +104,7 @@ impl<D: FileSystem> Tailer<D> {
 
     /// Returns the first file of a new log that was rotated after it appeared.
     fn begun_before(&self, current: &FileStat, now: u64) -> Option<LogFile<D>> {
-        let Start::New { since } = self.start else {
+        let TailStart::New { since } = self.start else {
             return None;
         };
         let older = self.between((since, i64::MAX), None, current.id, now)?;
@@ -181,7 +181,7 @@ impl<D: FileSystem> Tailer<D> {
             self.enter(unread.part, false);
             return true;
         }
-        self.start = Start::Beginning;
+        self.start = TailStart::Beginning;
         let first = self.first(text, stat, now);
         first.map(|part| self.enter(part, true)).is_some()
     }
@@ -203,7 +203,7 @@ impl<D: FileSystem> Tailer<D> {
         let start = read.or_else(|| {
             let born = stat.born.unwrap_or(stat.modified);
             let offset = match self.start {
-                Start::Offset { offset, before } if born < before => {
+                TailStart::Offset { offset, before } if born < before => {
                     if text.is_compressed() {
                         decompressed_offset(&mut text, offset)
                     } else if offset <= stat.size {
@@ -212,7 +212,7 @@ impl<D: FileSystem> Tailer<D> {
                         0
                     }
                 }
-                Start::End { before } if born < before => {
+                TailStart::End { before } if born < before => {
                     last_line(&mut text, &stat, default_encoding)
                 }
                 _ => 0,
@@ -221,7 +221,7 @@ impl<D: FileSystem> Tailer<D> {
             Some((offset, around))
         });
         // Later files are new and are read from the start.
-        self.start = Start::Beginning;
+        self.start = TailStart::Beginning;
         Some(LogFile::new(text, stat, default_encoding, start, now))
     }
 
@@ -286,7 +286,7 @@ impl<D: FileSystem> Tailer<D> {
             self.archive = file_version(Some(stat));
             if self.newer().next().is_none() {
                 let why = match format {
-                    Some(Format::Other) => "the file is compressed in an unsupported format",
+                    Some(ArchiveFormat::Other) => "the file is compressed in an unsupported format",
                     _ => "the file is compressed, but decompression is not enabled",
                 };
                 self.report_error(&io::Error::new(ErrorKind::InvalidData, why));
@@ -394,7 +394,7 @@ impl<D: FileSystem> Tailer<D> {
     fn open_older(
         &self,
         name: &Path,
-        format: Option<Format>,
+        format: Option<ArchiveFormat>,
     ) -> Option<(FileContents<D>, FileStat)> {
         let path = self.real.with_file_name(name);
         self.open_file(&path, format).ok()

@@ -22,9 +22,9 @@ mod names;
 mod position;
 mod registry;
 
-pub use archive::Format;
-pub use disk::{FileHandle, FileStat, FileSystem, System, nanoseconds};
+pub use archive::ArchiveFormat;
+pub use disk::{FileHandle, FileStat, FileSystem, HostFileSystem, nanoseconds};
 pub use lines::LINE_BYTES_MAX;
-pub use log::{Line, Options, Start, TailNotice, Tailer};
+pub use log::{TailNotice, TailOptions, TailStart, TailedLine, Tailer};
 pub use position::ReadPosition;
 pub use registry::{FileRegistry, LEFT_MAX};

@@ -12,7 +12,7 @@ use std::{
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 
 use crate::{
-    FileRegistry, FileStat, FileSystem, Format, ReadPosition,
+    ArchiveFormat, FileRegistry, FileStat, FileSystem, ReadPosition,
     archive::FileContents,
     log_file::{LogFile, ReadProgress},
 };
@@ -28,11 +28,11 @@ const LATE_MAX: usize = 2;
 
 /// Options for reading logs.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub struct TailOptions {
     /// The encoding of files without a byte order mark.
     pub encoding: &'static Encoding,
     /// The compression format of the tailed files, if any.
-    pub format: Option<Format>,
+    pub format: Option<ArchiveFormat>,
     /// How long to wait before reading a new file.
     pub initial_delay: Duration,
     /// How long after the last write to emit an unterminated line. `None` waits for the newline.
@@ -44,7 +44,7 @@ pub struct Options {
 
 /// Where to start reading a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
+pub enum TailStart {
     /// At a saved position.
     At(ReadPosition),
     /// At another agent's offset if the file was created before `before`, otherwise at the
@@ -62,7 +62,7 @@ pub enum Start {
 
 /// A line of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct TailedLine {
     pub text: String,
     /// The position after the line.
     pub end: ReadPosition,
@@ -105,11 +105,11 @@ pub(crate) enum EofAction<D: FileSystem> {
 pub struct Tailer<D: FileSystem> {
     pub(crate) disk: Arc<D>,
     pub(crate) known: Arc<FileRegistry>,
-    pub(crate) options: Options,
+    pub(crate) options: TailOptions,
     pub(crate) path: Arc<Path>,
     /// The path with symlinks resolved.
     pub(crate) real: PathBuf,
-    pub(crate) start: Start,
+    pub(crate) start: TailStart,
     /// The file being read.
     pub(crate) part: Option<LogFile<D>>,
     /// Files that have appeared at the path in the meantime, oldest first.
@@ -137,9 +137,9 @@ impl<D: FileSystem> Tailer<D> {
     pub fn new(
         disk: Arc<D>,
         known: Arc<FileRegistry>,
-        options: Options,
+        options: TailOptions,
         path: &Path,
-        start: Start,
+        start: TailStart,
     ) -> Self {
         let mut log = Self {
             disk,
@@ -205,7 +205,7 @@ impl<D: FileSystem> Tailer<D> {
     }
 
     /// Returns whether there may be data to read. For an idle log this costs one `stat`.
-    pub fn look(&mut self, now: u64) -> bool {
+    pub fn poll(&mut self, now: u64) -> bool {
         let has_late = self.poll_finished_files(now);
         self.poll_path(now) || has_late
     }
@@ -281,7 +281,7 @@ impl<D: FileSystem> Tailer<D> {
     pub(crate) fn open_file(
         &self,
         path: &Path,
-        format: Option<Format>,
+        format: Option<ArchiveFormat>,
     ) -> io::Result<(FileContents<D>, FileStat)> {
         let file = self.disk.open(path)?;
         let stat = self.disk.stat_open(&file)?;
@@ -289,7 +289,7 @@ impl<D: FileSystem> Tailer<D> {
     }
 
     /// Returns the next lines, which may be none.
-    pub fn read(&mut self, now: u64) -> Vec<Line> {
+    pub fn read(&mut self, now: u64) -> Vec<TailedLine> {
         let lines = self.read_next(now);
         if lines.is_empty() {
             self.read_late(now)
@@ -299,7 +299,7 @@ impl<D: FileSystem> Tailer<D> {
     }
 
     /// Returns lines written to an already finished file. They do not advance the position.
-    fn read_late(&mut self, now: u64) -> Vec<Line> {
+    fn read_late(&mut self, now: u64) -> Vec<TailedLine> {
         for _ in 0..self.late.len() {
             let Some(mut part) = self.late.pop_front() else {
                 break;
@@ -331,7 +331,7 @@ impl<D: FileSystem> Tailer<D> {
         Vec::new()
     }
 
-    fn read_next(&mut self, now: u64) -> Vec<Line> {
+    fn read_next(&mut self, now: u64) -> Vec<TailedLine> {
         for _ in 0..FILES_AT_ONCE {
             if self.part.is_none() && !self.open(now) {
                 break;
@@ -376,7 +376,7 @@ impl<D: FileSystem> Tailer<D> {
         let place = self.place().filter(|_| is_lost);
         if let Some(place) = place {
             self.leave_part();
-            self.start = Start::At(place);
+            self.start = TailStart::At(place);
         }
         place.is_some()
     }
@@ -432,7 +432,7 @@ impl<D: FileSystem> Tailer<D> {
     }
 
     /// Stops tailing. If `is_over`, returns the unterminated last line.
-    pub fn leave(&mut self, is_over: bool) -> Vec<Line> {
+    pub fn leave(&mut self, is_over: bool) -> Vec<TailedLine> {
         self.known.remove_log(&self.real);
         let rest = match &mut self.part {
             Some(part) if is_over => part.rest(),
@@ -476,7 +476,7 @@ impl<D: FileSystem> Tailer<D> {
     }
 
     /// Handles the end of a file. Returns its remaining lines and whether there is more to read.
-    fn advance(&mut self, now: u64) -> (Vec<Line>, bool) {
+    fn advance(&mut self, now: u64) -> (Vec<TailedLine>, bool) {
         let found = self.disk.stat(&self.path).ok();
         let Some(part) = &mut self.part else {
             return (Vec::new(), false);
@@ -524,7 +524,7 @@ impl<D: FileSystem> Tailer<D> {
             }
             None => {
                 self.leave_part();
-                self.start = Start::Beginning;
+                self.start = TailStart::Beginning;
                 // Do not report the deleted file as an error.
                 self.last_error = Some(ErrorKind::NotFound);
             }
@@ -553,7 +553,7 @@ impl<D: FileSystem> Tailer<D> {
     /// Handles truncation: finishes a copy of the old contents if there is one, then restarts from
     /// the beginning. If only the end was rewritten, as with a JSON array, resumes there. Returns
     /// the remaining lines of the old contents.
-    fn restart(&mut self, now: u64) -> Vec<Line> {
+    fn restart(&mut self, now: u64) -> Vec<TailedLine> {
         let Some(place) = self.place() else {
             return Vec::new();
         };

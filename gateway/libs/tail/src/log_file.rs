@@ -5,7 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 use encoding_rs::Encoding;
 
 use crate::{
-    FileStat, FileSystem, Line, ReadPosition,
+    FileStat, FileSystem, ReadPosition, TailedLine,
     archive::{FileContents, FileFingerprint},
     lines::{ContentPosition, LineSplitter, SplitLine},
     position,
@@ -71,7 +71,7 @@ pub(crate) struct LogFile<D: FileSystem> {
 
 /// The result of a read.
 pub(crate) enum ReadProgress {
-    Lines(Vec<Line>),
+    Lines(Vec<TailedLine>),
     End,
     /// The contents up to the position are gone.
     CutOff,
@@ -200,20 +200,20 @@ impl<D: FileSystem> LogFile<D> {
         }
     }
 
-    /// Converts split lines to [`Line`]s and remembers some of their ends.
-    fn finish_lines(&mut self, found: Vec<SplitLine>) -> Vec<Line> {
+    /// Converts split lines to [`TailedLine`]s and remembers some of their ends.
+    fn finish_lines(&mut self, found: Vec<SplitLine>) -> Vec<TailedLine> {
         let mut is_first = !found.is_empty() && !std::mem::replace(&mut self.has_begun, true);
         let lines = found.into_iter().map(|(mut text, end)| {
             let has_carriage_return = text.ends_with('\r');
             text.truncate(text.len() - usize::from(has_carriage_return));
-            Line {
+            TailedLine {
                 text,
                 end: self.place_at(end),
                 is_first: std::mem::take(&mut is_first),
                 has_carriage_return,
             }
         });
-        let lines: Vec<Line> = lines.collect();
+        let lines: Vec<TailedLine> = lines.collect();
         let last = lines.len().saturating_sub(MARKS_AT_ONCE);
         self.marks.extend(lines[last..].iter().map(|line| line.end));
         if self.marks.len() > MARKS_MAX {
@@ -277,7 +277,7 @@ impl<D: FileSystem> LogFile<D> {
     }
 
     /// Returns the incomplete last line, once no more data will arrive.
-    pub(crate) fn rest(&mut self) -> Vec<Line> {
+    pub(crate) fn rest(&mut self) -> Vec<TailedLine> {
         let found = self.lines.rest().into_iter().collect();
         self.finish_lines(found)
     }

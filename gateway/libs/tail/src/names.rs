@@ -1,7 +1,7 @@
 //! Recognizes the names of rotated files: `app.log.1`, `app.log-20260107.gz`,
 //! `app-2026-01-07T10-00-00.log`.
 
-use crate::archive::Format;
+use crate::archive::ArchiveFormat;
 
 /// Maximum number of digits of a sequence number. Dates have more.
 const COUNT_DIGITS_MAX: usize = 4;
@@ -30,7 +30,7 @@ pub(crate) struct RotatedName {
     /// Higher for newer files.
     pub(crate) rank: i64,
     /// The compression format.
-    pub(crate) format: Option<Format>,
+    pub(crate) format: Option<ArchiveFormat>,
 }
 
 /// Parses `name` as a rotated file of `log`.
@@ -95,9 +95,9 @@ pub(crate) fn holds_rotated_files(directory: &str) -> bool {
 }
 
 /// Splits off the compression extension and returns its format.
-pub(crate) fn unpacked(name: &str) -> (&str, Option<Format>) {
+pub(crate) fn unpacked(name: &str) -> (&str, Option<ArchiveFormat>) {
     let parts = name.rsplit_once('.');
-    let found = parts.and_then(|(plain, end)| Some((plain, Format::of_extension(end)?)));
+    let found = parts.and_then(|(plain, end)| Some((plain, ArchiveFormat::of_extension(end)?)));
     found.map_or((name, None), |(plain, format)| (plain, Some(format)))
 }
 

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use protos::{Attribute, DataPoint, LogRecord, Metric, Resource, pprof, prometheus, resources};
 use ui::{BatchContent, CallNode, LogLine, ProfileView, SampleView, SpanView};
 
-use crate::batch::{Batch, Codec, Loki, Otlp, Payload, Prometheus, Pyroscope};
+use crate::batch::{Batch, Codec, Loki, Otlp, Payload, Prometheus, PyroscopePayload};
 
 /// Maximum number of items shown per batch.
 const SHOWN: usize = 100;
@@ -189,7 +189,7 @@ fn lines(loki: &Loki) -> Vec<LogLine> {
     entries.take(SHOWN).map(line).collect()
 }
 
-fn profiles(profiles: &Pyroscope) -> Vec<ProfileView> {
+fn profiles(profiles: &PyroscopePayload) -> Vec<ProfileView> {
     let profile = |profile: &crate::batch::Profile| {
         let bytes = profile.content.bytes();
         let codec = if bytes.starts_with(GZIP) {

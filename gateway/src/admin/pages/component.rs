@@ -17,7 +17,7 @@ use crate::{
     app::App,
     batch::Signal,
     graph::{BlockSource, Health, HealthState, NodeView},
-    ledger::Account,
+    ledger::LedgerAccount,
     reference,
 };
 
@@ -101,7 +101,7 @@ fn change(health: Health) -> HealthChange {
 }
 
 /// Returns the longest-lasting reason why the destination receives no data, if there is one.
-fn waits(accounts: &[Account]) -> Option<HealthChange> {
+fn waits(accounts: &[LedgerAccount]) -> Option<HealthChange> {
     let waits = accounts.iter().filter_map(StallReason::of);
     let wait = waits.min_by_key(|wait| wait.since)?;
     Some(HealthChange {

@@ -18,7 +18,7 @@ use crate::{
     app::App,
     discovery::Target,
     graph::NodeValues,
-    relabel::{Rules, Scratch},
+    relabel::{RelabelRules, RelabelScratch},
 };
 
 /// Maximum number of targets shown per section. A more specific query narrows the results.
@@ -170,9 +170,9 @@ fn relabelled(node: &NodeValues, words: &SearchTerms) -> Vec<RelabelTrace> {
     let exports = node.exports.as_object();
     let rules = exports.as_ref().and_then(|exports| exports.get("rules"));
     let rules = rules
-        .and_then(|rules| Rules::from_value(rules).ok())
+        .and_then(|rules| RelabelRules::from_value(rules).ok())
         .unwrap_or_default();
-    let mut scratch = Scratch::default();
+    let mut scratch = RelabelScratch::default();
     let ways = targets(node.argument.as_ref())
         .into_iter()
         .filter_map(|target| {
@@ -192,9 +192,9 @@ fn relabelled(node: &NodeValues, words: &SearchTerms) -> Vec<RelabelTrace> {
 
 /// Applies the rules one at a time. Returns the steps that had an effect, and the result.
 fn walk(
-    rules: &Rules,
+    rules: &RelabelRules,
     target: &Target,
-    scratch: &mut Scratch,
+    scratch: &mut RelabelScratch,
 ) -> (Vec<RelabelStep>, Option<Target>) {
     let mut set = LabelSet::new();
     target.fill(&mut set);
@@ -339,7 +339,7 @@ fn scraped(node: &NodeValues, info: &Object, words: &SearchTerms) -> Option<Scra
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::relabel::{Action, Rule, Settings};
+    use crate::relabel::{RelabelAction, RelabelRule, RuleSettings};
 
     #[test]
     fn reports_the_effect_of_each_rule() {
@@ -348,24 +348,24 @@ mod tests {
                 "" => Vec::new(),
                 label => vec![label.to_owned()],
             };
-            let settings = Settings {
+            let settings = RuleSettings {
                 action,
                 source_labels,
                 regex: regex.to_owned(),
                 target_label: target.to_owned(),
-                ..Settings::default()
+                ..RuleSettings::default()
             };
-            Rule::new(settings).unwrap()
+            RelabelRule::new(settings).unwrap()
         };
-        let rules = Rules::new([
-            rule(Action::Keep, "app", "shop|bank", ""),
-            rule(Action::Replace, "app", "(.*)", "service"),
-            rule(Action::LabelDrop, "", "app", ""),
-            rule(Action::Drop, "service", "bank", ""),
+        let rules = RelabelRules::new([
+            rule(RelabelAction::Keep, "app", "shop|bank", ""),
+            rule(RelabelAction::Replace, "app", "(.*)", "service"),
+            rule(RelabelAction::LabelDrop, "", "app", ""),
+            rule(RelabelAction::Drop, "service", "bank", ""),
         ]);
         let walk = |app: &str| {
             let target = Target::new([("app", app)]);
-            walk(&rules, &target, &mut Scratch::default())
+            walk(&rules, &target, &mut RelabelScratch::default())
         };
         let (steps, output) = walk("shop");
         assert_eq!(output, Some(Target::new([("service", "shop")])));

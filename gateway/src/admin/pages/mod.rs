@@ -45,7 +45,7 @@ use crate::{
     app::{App, REMOTE},
     cluster::Open,
     graph::{HealthState, NodeView},
-    ledger::{Account, ManualPause},
+    ledger::{LedgerAccount, ManualPause},
 };
 
 /// The Content-Security-Policy: only this server's own resources may load. Labels and log lines are
@@ -236,7 +236,7 @@ struct StallReason {
 
 impl StallReason {
     /// Returns why the account's destination receives no data, if that is the case.
-    fn of(account: &Account) -> Option<Self> {
+    fn of(account: &LedgerAccount) -> Option<Self> {
         let owed = account.owed.as_ref()?;
         if let Some(halt) = &owed.halt {
             return Some(Self::paused(halt));

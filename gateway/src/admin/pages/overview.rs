@@ -16,7 +16,7 @@ use crate::{
     batch::Signal,
     delivery::DeadLetters,
     graph::{HealthState, NodeView, TargetsDown},
-    ledger::{self, INTERVAL, ManualPause, Row, Totals},
+    ledger::{self, HistorySample, INTERVAL, ManualPause, SignalTotals},
 };
 
 /// A destination is listed as a problem after failing for this long. Shorter failures are routine.
@@ -80,7 +80,7 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
 fn pipeline_problems(
     app: &App,
     views: &[NodeView],
-    accounts: &[ledger::Account],
+    accounts: &[ledger::LedgerAccount],
 ) -> Vec<HealthProblem> {
     let of_node = |message: String| HealthProblem {
         state: DisplayState::Bad,
@@ -169,7 +169,7 @@ async fn targets_down(app: &App) -> Vec<HealthProblem> {
 }
 
 /// Returns the destinations that an operator has paused, including those without queued data.
-fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<HealthProblem> {
+fn paused(app: &App, accounts: &[ledger::LedgerAccount]) -> Vec<HealthProblem> {
     let problem = |halt: ManualPause| {
         let owed = accounts.iter().filter_map(|account| account.owed.as_ref());
         let owed = owed.filter(|owed| owed.halt.as_ref() == Some(&halt));
@@ -197,7 +197,7 @@ fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<HealthProblem> {
 /// Returns the accounts of destinations, summed over all tenants.
 pub(super) fn destinations(
     views: &[NodeView],
-    accounts: &[ledger::Account],
+    accounts: &[ledger::LedgerAccount],
 ) -> Vec<DestinationAccount> {
     let hands_on = |id: &str| views.iter().any(|view| view.hands_on && *view.id == *id);
     let mut all: BTreeMap<(&str, Signal), DestinationAccount> = BTreeMap::new();
@@ -232,25 +232,25 @@ fn add(sum: &mut Vec<(String, u64)>, reasons: &BTreeMap<String, u64>) {
 }
 
 /// Returns the rates of each signal that has been received.
-fn flows(history: &[Row]) -> Vec<SignalFlow> {
+fn flows(history: &[HistorySample]) -> Vec<SignalFlow> {
     let Some(last) = history.last() else {
         return Vec::new();
     };
     let flow = |signal: Signal| {
-        let totals = |row: &Row| row.signals[signal as usize];
-        if totals(last) == Totals::default() {
+        let totals = |row: &HistorySample| row.signals[signal as usize];
+        if totals(last) == SignalTotals::default() {
             return None;
         }
-        let counter = |part: fn(&Totals) -> u64| -> Vec<u64> {
+        let counter = |part: fn(&SignalTotals) -> u64| -> Vec<u64> {
             history.iter().map(|row| part(&totals(row))).collect()
         };
-        let rate = |part: fn(&Totals) -> u64| {
+        let rate = |part: fn(&SignalTotals) -> u64| {
             TimeSeries::rate(&counter(part), INTERVAL, FAILURE_RATE_ROWS)
         };
         // In and out share a window, so that they agree in a steady state.
         let window = TimeSeries::window_for(&counter(|totals| totals.received), RATE_ROWS_MIN);
         let steady_rate =
-            |part: fn(&Totals) -> u64| TimeSeries::rate(&counter(part), INTERVAL, window);
+            |part: fn(&SignalTotals) -> u64| TimeSeries::rate(&counter(part), INTERVAL, window);
         Some(SignalFlow {
             signal: signal.to_string(),
             received: steady_rate(|totals| totals.received),
@@ -270,7 +270,7 @@ fn flows(history: &[Row]) -> Vec<SignalFlow> {
 }
 
 /// Returns the free WAL space, and how long it would last if nothing were delivered.
-fn room(app: &App, history: &[Row]) -> DiskCapacity {
+fn room(app: &App, history: &[HistorySample]) -> DiskCapacity {
     let (owed, free) = app.services().log().room();
     let lately = &history[history.len().saturating_sub(RECENT_ROWS + 1)..];
     let rate = match lately {

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use ui::{DisplayState, PipelineNode, PipelinePage};
 
 use super::{PageRequest, StallReason, owner, related_components, state, with_remote};
-use crate::{admin::redact, app::REMOTE, graph::NodeView, ledger::Account};
+use crate::{admin::redact, app::REMOTE, graph::NodeView, ledger::LedgerAccount};
 
 #[derive(Deserialize)]
 pub(super) struct SearchQuery {
@@ -98,7 +98,7 @@ fn inside_of<'a>(views: &'a [NodeView], view: &'a NodeView) -> impl Iterator<Ite
 }
 
 /// Returns why destinations currently receive no data, by component.
-fn waits(accounts: &[Account]) -> HashMap<&str, StallReason> {
+fn waits(accounts: &[LedgerAccount]) -> HashMap<&str, StallReason> {
     let accounts = accounts.iter();
     let waits =
         accounts.filter_map(|account| Some((owner(&account.component), StallReason::of(account)?)));

@@ -15,7 +15,7 @@ use super::PageRequest;
 use crate::{
     admin::{
         dead_letters::DeadLetterQuery,
-        pause::{self, PauseAction, Refusal},
+        pause::{self, PauseAction, PauseError},
         redact,
     },
     delivery::{DeadLetters, Kept, Selection},
@@ -98,7 +98,7 @@ fn sort(queues: &mut [QueueRow]) {
     });
 }
 
-fn queue(account: ledger::Account) -> Option<QueueRow> {
+fn queue(account: ledger::LedgerAccount) -> Option<QueueRow> {
     let QueueBacklog {
         items,
         bytes,
@@ -174,16 +174,16 @@ pub(super) async fn remove(visit: PageRequest, Query(choice): Query<DeadLetterQu
 
 pub(super) async fn pause(
     visit: PageRequest,
-    Query(choice): Query<pause::Choice>,
-) -> Result<Redirect, Refusal> {
+    Query(choice): Query<pause::PauseQuery>,
+) -> Result<Redirect, PauseError> {
     pause::change(&visit.app, &choice, PauseAction::Pause).await?;
     Ok(confirm_pause(&visit, &choice.component, true))
 }
 
 pub(super) async fn resume(
     visit: PageRequest,
-    Query(choice): Query<pause::Choice>,
-) -> Result<Redirect, Refusal> {
+    Query(choice): Query<pause::PauseQuery>,
+) -> Result<Redirect, PauseError> {
     pause::change(&visit.app, &choice, PauseAction::Resume).await?;
     Ok(confirm_pause(&visit, &choice.component, false))
 }

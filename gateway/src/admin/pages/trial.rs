@@ -14,18 +14,18 @@ use tokio::{
     sync::broadcast::error::RecvError,
     time::{Instant, timeout_at},
 };
-use ui::{BlockDiagnostic, Completion, Completions, Trial, TrialOutput};
+use ui::{BlockDiagnostic, Completion, Completions, TrialOutput, TrialPage};
 use url::form_urlencoded;
 
 use super::{PageRequest, trial_files};
 use crate::{
     admin::{
         redact,
-        trial::{Answer, Task, attempt},
+        trial::{TrialRequest, TrialResult, attempt},
     },
     app::App,
     graph::{Engine, NodeView},
-    lsp::{Candidate, candidates},
+    lsp::{CompletionCandidate, candidates},
 };
 
 /// The default and maximum time to wait for data, in seconds.
@@ -42,7 +42,7 @@ const HIDDEN: &str = "(secret)";
 const DEPTH_MAX: usize = 16;
 
 #[derive(Deserialize)]
-pub(super) struct Parameters {
+pub(super) struct TrialParameters {
     /// How long to wait for data, in seconds.
     wait: Option<u64>,
 }
@@ -51,7 +51,7 @@ pub(super) struct Parameters {
 pub(super) async fn page(
     visit: PageRequest,
     Path(id): Path<String>,
-    Query(wanted): Query<Parameters>,
+    Query(wanted): Query<TrialParameters>,
 ) -> Response {
     let Some((view, block)) = block(&visit.app, &id).await else {
         return visit.missing("No component with this ID supports trying a change.");
@@ -60,14 +60,14 @@ pub(super) async fn page(
     let captured = capture(&visit.app, &id, Duration::from_secs(seconds)).await;
     let is_allowed = captured.is_some();
     let (input, tenant) = captured.unwrap_or_default();
-    let trial = Trial {
+    let trial = TrialPage {
         component: view.id.to_string(),
         module: view.module_id().to_owned(),
         block,
         input,
         tenant,
         is_allowed,
-        ..Trial::default()
+        ..TrialPage::default()
     };
     visit.answer(trial.render(&visit.frame))
 }
@@ -87,14 +87,14 @@ pub(super) async fn run(visit: PageRequest, Path(id): Path<String>, form: Bytes)
     };
     let (after, input, tenant) = (field("block"), field("input"), field("tenant"));
     let is_checked_only = !field("check").is_empty();
-    let mut trial = Trial {
+    let mut trial = TrialPage {
         component: view.id.to_string(),
         module: view.module_id().to_owned(),
         is_allowed: visit.app.services().live_debugging().is_allowed(),
-        ..Trial::default()
+        ..TrialPage::default()
     };
     let engine = visit.app.graph_of(&id);
-    let task = Task {
+    let task = TrialRequest {
         component: view.local_id().to_owned(),
         before: inline_references(engine, &id, &before).await,
         after: inline_references(engine, &id, &after).await,
@@ -113,7 +113,7 @@ pub(super) async fn run(visit: PageRequest, Path(id): Path<String>, form: Bytes)
     let answer = match allowed.and_then(|()| trial_files::check(&task.before, &task.after)) {
         Err(diagnostic) => {
             trial.faults.push(diagnostic);
-            Ok(Answer::default())
+            Ok(TrialResult::default())
         }
         Ok(()) => {
             let environment = environment(engine, &id, &[&before, &after]).await;
@@ -159,7 +159,7 @@ pub(super) async fn complete(visit: PageRequest, Path(id): Path<String>, form: B
     visit.answer(offered.render())
 }
 
-fn offer(candidate: Candidate) -> Completion {
+fn offer(candidate: CompletionCandidate) -> Completion {
     Completion {
         label: candidate.label,
         detail: candidate.detail,

@@ -72,7 +72,7 @@ impl SampleCounts {
 }
 
 /// A remote write endpoint.
-pub(super) struct Endpoint {
+pub(super) struct RemoteWriteEndpoint {
     client: HttpClient,
     url: Uri,
     headers: HeaderMap,
@@ -80,13 +80,13 @@ pub(super) struct Endpoint {
 }
 
 /// The outcome of a request.
-enum Outcome {
+enum SendOutcome {
     Taken,
     TooLarge(String),
     Refused(Refused),
 }
 
-impl Endpoint {
+impl RemoteWriteEndpoint {
     pub(super) fn new(options: &ReplayOptions) -> Result<Self, CommandError> {
         let named = |why| format!("{} {why}", options.url);
         let (url, mut arguments) = HttpClientArguments::default()
@@ -127,12 +127,12 @@ impl Endpoint {
             }
             let samples = series.iter().map(samples).sum();
             let (reason, words, is_kept) = match self.send(&series, samples).await? {
-                Outcome::Taken => {
+                SendOutcome::Taken => {
                     account.taken = samples;
                     return Ok(account);
                 }
-                Outcome::TooLarge(words) => ("too_large", words, false),
-                Outcome::Refused(it) => (it.reason, it.message, it.rest == Rest::Stored),
+                SendOutcome::TooLarge(words) => ("too_large", words, false),
+                SendOutcome::Refused(it) => (it.reason, it.message, it.rest == Rest::Stored),
             };
             if !is_kept && series.len() > 1 {
                 // The halves can be sent concurrently, because order only matters within a series.
@@ -166,7 +166,7 @@ impl Endpoint {
     }
 
     /// Sends a request and retries until the response is final.
-    async fn send(&self, series: &[TimeSeries], items: u64) -> Result<Outcome, String> {
+    async fn send(&self, series: &[TimeSeries], items: u64) -> Result<SendOutcome, String> {
         let request = WriteRequest {
             timeseries: series.to_vec(),
             metadata: Vec::new(),
@@ -207,9 +207,11 @@ impl Endpoint {
                         Judgement::Known(verdict) => match verdict {
                             Verdict::Delivered
                             | Verdict::Partial { .. }
-                            | Verdict::Dropped { .. } => return Ok(Outcome::Taken),
-                            Verdict::TooLarge { message } => return Ok(Outcome::TooLarge(message)),
-                            Verdict::Refused(refused) => return Ok(Outcome::Refused(refused)),
+                            | Verdict::Dropped { .. } => return Ok(SendOutcome::Taken),
+                            Verdict::TooLarge { message } => {
+                                return Ok(SendOutcome::TooLarge(message));
+                            }
+                            Verdict::Refused(refused) => return Ok(SendOutcome::Refused(refused)),
                             Verdict::Pause { message } | Verdict::Unready { message } => {
                                 return Err(self.rejection_error(&message));
                             }

@@ -14,7 +14,7 @@ const SAME_START: u8 = 1;
 
 /// A decoded record.
 #[derive(Debug)]
-pub(super) enum Record {
+pub(super) enum WalRecord {
     /// Series labels by series reference.
     Series(Vec<(u64, Vec<Label>)>),
     Samples(Vec<(u64, Sample)>),
@@ -27,22 +27,22 @@ pub(super) enum Record {
 }
 
 /// Decodes a record. Returns `None` if it is truncated.
-pub(super) fn read(record: &[u8]) -> Option<Record> {
+pub(super) fn read(record: &[u8]) -> Option<WalRecord> {
     let (kind, rest) = record.split_first()?;
     let mut from = RecordReader(rest);
     Some(match kind {
-        1 => Record::Series(from.all(|from| {
+        1 => WalRecord::Series(from.all(|from| {
             let number = from.long()?;
             Some((number, from.labels()?))
         })?),
-        2 => Record::Samples(from.timed(|from, timestamp| {
+        2 => WalRecord::Samples(from.timed(|from, timestamp| {
             Some(Sample {
                 value: from.float()?,
                 timestamp,
                 start_timestamp: 0,
             })
         })?),
-        4 => Record::Exemplars(from.timed(|from, timestamp| {
+        4 => WalRecord::Exemplars(from.timed(|from, timestamp| {
             let (value, labels) = (from.float()?, from.labels()?);
             Some(Exemplar {
                 labels,
@@ -50,29 +50,29 @@ pub(super) fn read(record: &[u8]) -> Option<Record> {
                 timestamp,
             })
         })?),
-        7 | 9 => Record::Histograms(from.timed(|from, at| from.histogram(at, false))?),
-        8 | 10 => Record::Histograms(from.timed(|from, at| from.histogram(at, true))?),
-        3 | 5 | 6 => Record::Other,
-        11 => Record::Samples(from.started(|from, timestamp, start_timestamp| {
+        7 | 9 => WalRecord::Histograms(from.timed(|from, at| from.histogram(at, false))?),
+        8 | 10 => WalRecord::Histograms(from.timed(|from, at| from.histogram(at, true))?),
+        3 | 5 | 6 => WalRecord::Other,
+        11 => WalRecord::Samples(from.started(|from, timestamp, start_timestamp| {
             Some(Sample {
                 value: from.float()?,
                 timestamp,
                 start_timestamp,
             })
         })?),
-        12 => Record::Histograms(from.started(|from, at, start_timestamp| {
+        12 => WalRecord::Histograms(from.started(|from, at, start_timestamp| {
             Some(Histogram {
                 start_timestamp,
                 ..from.histogram(at, false)?
             })
         })?),
-        13 => Record::Histograms(from.started(|from, at, start_timestamp| {
+        13 => WalRecord::Histograms(from.started(|from, at, start_timestamp| {
             Some(Histogram {
                 start_timestamp,
                 ..from.histogram(at, true)?
             })
         })?),
-        kind => Record::Unknown(*kind),
+        kind => WalRecord::Unknown(*kind),
     })
 }
 

@@ -66,14 +66,14 @@ fn numbered(folder: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)>, String> 
 
 /// Iterates over a segment's records, yielding the offset of any corruption as an error. The rest
 /// of a corrupt page is skipped. A torn final fragment does not count as corruption.
-pub(super) struct Records<'f> {
+pub(super) struct SegmentRecords<'f> {
     file: &'f [u8],
     at: usize,
     /// The fragments of the current record, once its first fragment has been read.
     record: Option<Vec<u8>>,
 }
 
-impl<'f> Records<'f> {
+impl<'f> SegmentRecords<'f> {
     pub(super) fn of(file: &'f [u8]) -> Self {
         let (at, record) = (0, None);
         Self { file, at, record }
@@ -97,7 +97,7 @@ impl<'f> Records<'f> {
     }
 }
 
-impl Iterator for Records<'_> {
+impl Iterator for SegmentRecords<'_> {
     type Item = Result<Vec<u8>, usize>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -147,7 +147,7 @@ fn decodes_samples_with_start_timestamps() {
         &value,
     ]
     .concat();
-    let Some(Record::Samples(samples)) = record::read(&record) else {
+    let Some(WalRecord::Samples(samples)) = record::read(&record) else {
         panic!("failed to decode the record");
     };
     let samples = samples
@@ -160,9 +160,10 @@ fn decodes_samples_with_start_timestamps() {
 #[tokio::test]
 async fn decodes_histograms() {
     let segment = segment();
-    let records = Records::of(&segment).map(|record| record::read(&record.unwrap()).unwrap());
+    let records =
+        SegmentRecords::of(&segment).map(|record| record::read(&record.unwrap()).unwrap());
     let histograms = records.filter_map(|record| match record {
-        Record::Histograms(histograms) => Some(histograms),
+        WalRecord::Histograms(histograms) => Some(histograms),
         _ => None,
     });
     let histograms: Vec<_> = histograms.flatten().collect();
@@ -194,7 +195,8 @@ async fn decodes_histograms() {
 fn corruption_skips_rest_of_page() {
     let whole = segment();
     let read = |bytes: &[u8]| {
-        let (records, damage): (Vec<_>, Vec<_>) = Records::of(bytes).partition(Result::is_ok);
+        let (records, damage): (Vec<_>, Vec<_>) =
+            SegmentRecords::of(bytes).partition(Result::is_ok);
         (records.len(), damage)
     };
     assert_eq!(read(&whole), (15, Vec::new()));

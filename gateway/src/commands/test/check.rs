@@ -4,7 +4,7 @@ use std::{collections::HashSet, fmt::Write, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use otelcol::statements::pattern;
-use ottl::{Client, Conditions, ErrorMode, EvalError, Filter};
+use ottl::{ClientInfo, ConditionFilter, ConditionSequence, ErrorMode, EvalError};
 use protos::{Signal, count_items};
 use syntax::{Object, Value};
 
@@ -15,7 +15,7 @@ use super::{
     },
     file::ExpectedOutput,
     harness::TestHarness,
-    runner::texts,
+    runner::strings,
 };
 use crate::{
     batch::{Batch, Labels, Payload, Tenant},
@@ -55,7 +55,7 @@ pub(super) async fn check_output(
             targets(&expected, &harness.targets(from).await?)
         }
         data => {
-            let expected = data.as_deref().map(texts).transpose();
+            let expected = data.as_deref().map(strings).transpose();
             let expected = expected.map_err(|why| format!("output from {from}: {why}"))?;
             let mut error = batches(output, expected.as_deref(), &harness.output(from).await?)?;
             for _ in 0..RECHECKS {
@@ -157,7 +157,7 @@ fn unmet(condition: &str, actual: &[Payload]) -> Result<Option<String>, String> 
             );
         };
         let (signal, body) = (otlp.signal(), otlp.bytes().map_err(|it| it.to_string())?);
-        let read = Conditions::infer(signal, &[condition], pattern);
+        let read = ConditionSequence::infer(signal, &[condition], pattern);
         let read = read.map_err(|error| {
             let error: Vec<String> = error.iter().map(ToString::to_string).collect();
             error.join("\n")
@@ -166,8 +166,8 @@ fn unmet(condition: &str, actual: &[Payload]) -> Result<Option<String>, String> 
         let mut note = |_: &str, why: &EvalError| {
             failure.get_or_insert_with(|| why.to_string());
         };
-        let filter = Filter::new(signal, ErrorMode::Ignore, read);
-        let rest = filter.remove(&body, &Client::default(), &mut note);
+        let filter = ConditionFilter::new(signal, ErrorMode::Ignore, read);
+        let rest = filter.remove(&body, &ClientInfo::default(), &mut note);
         let rest = rest.map_err(|failure| failure.to_string())?;
         let rest = rest.map_or(body, Bytes::from);
         if count_items(signal, &rest) > 0 {

@@ -27,7 +27,7 @@ use crate::{
     graph::{ComponentContext, Engine, Stability, Tap, TestMode, TestRole},
     registry,
     services::Services,
-    telemetry::{Level, LogSettings, Logs},
+    telemetry::{LogLevel, LogSettings, Logs},
     test_mode::{self, MockComponent, TelemetryFamily, text},
 };
 
@@ -98,7 +98,7 @@ impl TestHarness {
     ) -> Result<Self, String> {
         let logs = Logs::start();
         logs.apply(LogSettings {
-            level: Level::Warn,
+            level: LogLevel::Warn,
             ..LogSettings::default()
         });
         let services = Services::new(MemoryBudget::new(MEMORY_BYTES), logs);

@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     cli::ConfigOptions,
-    graph::{Module, Stability, TestMode},
+    graph::{ModuleContent, Stability, TestMode},
     test_mode,
 };
 
@@ -176,7 +176,7 @@ fn modules(
     file: &TestFile,
     test: &TestCase,
     files: &[SourceFile],
-) -> Result<HashMap<String, Module>, String> {
+) -> Result<HashMap<String, ModuleContent>, String> {
     let parsed = files.iter().map(|file| syntax::parse(file).0);
     let statements = parsed.flat_map(|file| file.body.statements);
     let imports = statements.filter_map(|statement| match statement {
@@ -212,7 +212,7 @@ fn plan(file: &TestFile, test: &TestCase) -> Result<TestPlan, String> {
             input.exports.insert("targets", targets);
         }
         let mut given =
-            texts(&input.data).map_err(|why| format!("input to {}: {why}", input.to))?;
+            strings(&input.data).map_err(|why| format!("input to {}: {why}", input.to))?;
         if let Some(path) = &input.file {
             given.extend(read(&folder.join(path))?);
         }
@@ -260,7 +260,7 @@ fn plan(file: &TestFile, test: &TestCase) -> Result<TestPlan, String> {
 ///
 /// # Errors
 /// Fails if a value is not a string.
-pub(super) fn texts(data: &[Value]) -> Result<Vec<String>, String> {
+pub(super) fn strings(data: &[Value]) -> Result<Vec<String>, String> {
     let text = |value: &Value| match value {
         Value::String(text) => Ok(text.to_string()),
         other => Err(format!("expected strings, got {}", other.describe())),

@@ -80,7 +80,7 @@ impl Pyroscope {
                 came.push((labels.clone(), ReceivedProfile::Pushed(profile)));
             }
         }
-        pyroscope.take(&headers, body.len(), came, StatusCode::SERVICE_UNAVAILABLE)
+        pyroscope.ingest_request(&headers, body.len(), came, StatusCode::SERVICE_UNAVAILABLE)
     }
 
     async fn ingest(
@@ -111,10 +111,10 @@ impl Pyroscope {
         let kind = kind.unwrap_or_default().to_owned();
         let arrived = ReceivedProfile::Ingested(rest.join("&"), kind, body.to_vec());
         let down = StatusCode::UNPROCESSABLE_ENTITY;
-        pyroscope.take(&headers, body.len(), vec![(name, arrived)], down)
+        pyroscope.ingest_request(&headers, body.len(), vec![(name, arrived)], down)
     }
 
-    fn take(
+    fn ingest_request(
         &self,
         headers: &HeaderMap,
         bytes: usize,

@@ -35,7 +35,7 @@ fn read(
                     if let Entry::Sample(sample) = &entry {
                         last = sample.series.raw().to_vec();
                     }
-                    lines.push(show(&entry, &mut set)?);
+                    lines.push(render(&entry, &mut set)?);
                 }
                 None => break,
             }
@@ -52,7 +52,7 @@ fn labels(set: &LabelSet) -> String {
     labels.join(",")
 }
 
-fn show(entry: &Entry<'_>, set: &mut LabelSet) -> Result<String, String> {
+fn render(entry: &Entry<'_>, set: &mut LabelSet) -> Result<String, String> {
     let time = |time: Option<i64>| time.map(|time| format!(" @{time}")).unwrap_or_default();
     Ok(match entry {
         Entry::Help { family, help } => format!("help {}: {}", family.plain(), help.plain()),
@@ -385,7 +385,7 @@ fn wrong_series_hint_is_harmless() {
         let mut parser = Parser::new(Format::Text, Options::default());
         parser.feed(line.as_bytes());
         let entry = parser.next_expecting(guess.as_bytes()).unwrap().unwrap();
-        assert_eq!(show(&entry, &mut LabelSet::new()).unwrap(), expected);
+        assert_eq!(render(&entry, &mut LabelSet::new()).unwrap(), expected);
     }
 }
 

@@ -64,7 +64,7 @@ fn convert(body: &[u8], options: Options) -> Converted {
 
 /// Formats one series per line as `name{labels} value@time`, followed by `>start`, exemplars and
 /// histograms.
-pub(super) fn show(body: &[u8]) -> String {
+pub(super) fn render(body: &[u8]) -> String {
     let mut text = String::new();
     let number = |value: f64| {
         if is_stale(value) {
@@ -136,7 +136,7 @@ fn golden(metrics: &str, options: Options, expected: &str) {
         .filter(|line| !line.is_empty())
         .map(|line| line.to_owned() + "\n")
         .collect();
-    assert_eq!(show(&converted.body), expected);
+    assert_eq!(render(&converted.body), expected);
 }
 
 const GAUGE: &str = r#"{"name": "queue.length", "unit": "{items}", "description": "How long",
@@ -297,7 +297,7 @@ fn exponential_histograms_become_native_ones() {
     );
     // Scale 10 is two steps above the highest schema, so four buckets merge into one.
     let fine = r#"{"offset": 2, "bucketCounts": ["1", "1", "1", "1", "1", "1", "1"]}"#;
-    let coarse = show(&convert(&request(&shop(), &exponential(10, fine, 10)), BARE).body);
+    let coarse = render(&convert(&request(&shop(), &exponential(10, fine, 10)), BARE).body);
     assert!(coarse.contains("schema 8 "), "{coarse}");
     assert!(
         coarse.contains("+[(1, 3)][2, 2, -3] -[(0, 1)][2]"),
@@ -344,7 +344,7 @@ fn unrepresentable_points_are_counted() {
     ]
     .join(",");
     let converted = convert(&request("", &metrics), BARE);
-    assert_eq!(show(&converted.body), "");
+    assert_eq!(render(&converted.body), "");
     let dropped = Dropped {
         delta: 1,
         histogram: 2,
@@ -359,7 +359,7 @@ fn zero_samples_are_written_at_start_time() {
     let mut all = RecordingState::default();
     let mut converter = Converter::new();
     let converted = converter.convert(&body, BARE, NOW, &mut all).unwrap();
-    let text = show(&converted.body);
+    let text = render(&converted.body);
     assert!(
         text.starts_with(r#"{__name__="requests_total", instance="1", job="eu/shop"} 0@1 4@5>1 #"#),
         "{text}"
@@ -401,7 +401,7 @@ fn info_series_are_written_only_when_due() {
     };
     let body = request(&shop(), GAUGE);
     let converted = Converter::new().convert(&body, options, NOW, &mut state);
-    let text = show(&converted.unwrap().body);
+    let text = render(&converted.unwrap().body);
     assert!(!text.contains("_info"), "{text}");
 }
 
@@ -417,7 +417,7 @@ fn colliding_attributes_are_joined() {
     };
     let labels = |attributes: &[(&str, &str)], options| {
         let body = request(&attribute("host.name", "h"), &metric(attributes));
-        show(&convert(&body, options).body)
+        render(&convert(&body, options).body)
     };
     for (attributes, expected) in [
         // Joined in key order, not wire order.

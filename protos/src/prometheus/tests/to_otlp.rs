@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::arbitrary;
-use super::from_otlp::show;
+use super::from_otlp::render;
 use super::requests::write as write_request;
 use crate::json::from_protobuf;
 use crate::otlp::Message;
@@ -271,7 +271,7 @@ fn native_histograms_keep_their_buckets() {
         let back = Converter::new()
             .convert(&there.body, options, 0, &mut ())
             .unwrap();
-        assert_eq!(show(&back.body), show(&body));
+        assert_eq!(render(&back.body), render(&body));
     }
 }
 

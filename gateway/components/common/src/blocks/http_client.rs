@@ -25,7 +25,7 @@ use credential::given;
 use engine::net::{
     client::{Client, Settings},
     dial,
-    proxy::{Proxy, ProxyUrlError},
+    proxy::{ProxyConfig, ProxyUrlError},
     tls::ClientTls,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -234,11 +234,11 @@ impl ProxyArguments<'_> {
         headers("proxy_connect_header", self.headers).map(drop)
     }
 
-    fn proxy(&self) -> Result<Proxy, ProxyUrlError> {
+    fn proxy(&self) -> Result<ProxyConfig, ProxyUrlError> {
         match (self.url, self.from_environment) {
-            ("", true) => Ok(Proxy::from_environment()),
-            ("", false) => Ok(Proxy::none()),
-            (url, _) => Proxy::explicit_except(url, self.no_proxy),
+            ("", true) => Ok(ProxyConfig::from_environment()),
+            ("", false) => Ok(ProxyConfig::none()),
+            (url, _) => ProxyConfig::explicit_except(url, self.no_proxy),
         }
     }
 }

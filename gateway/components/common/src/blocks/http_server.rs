@@ -4,8 +4,8 @@
 mod tls;
 mod unused;
 
-pub use tls::Tls;
-pub use unused::{GrpcServer, Http2};
+pub use tls::HttpServerTls;
+pub use unused::{GrpcServer, Http2Block};
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -24,10 +24,10 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
 
-use crate::{handler::Handler, identity::Identification};
+use crate::{handler::AuthHandler, identity::ClientIdentifier};
 
 /// Handles a receiver's HTTP requests. `B` is the response body type.
-pub trait Receiver<B = Full<Bytes>>: Send + Sync + 'static {
+pub trait HttpRequestHandler<B = Full<Bytes>>: Send + Sync + 'static {
     /// Handles one request.
     fn answer(&self, head: &Parts, body: Incoming) -> impl Future<Output = Response<B>> + Send;
 }
@@ -37,7 +37,7 @@ pub trait Receiver<B = Full<Bytes>>: Send + Sync + 'static {
 pub struct HttpServer {
     /// The handler of an `otelcol.auth` component that authenticates clients. Specific to Corten.
     #[attr]
-    pub auth: Option<Handler>,
+    pub auth: Option<AuthHandler>,
     /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces
     /// the one that has been idle the longest.
     #[attr(default = 0)]
@@ -65,10 +65,10 @@ pub struct HttpServer {
     pub server_write_timeout: Duration,
     /// Configures TLS. Without this block, connections are not encrypted.
     #[block]
-    pub tls: Option<Tls>,
+    pub tls: Option<HttpServerTls>,
     /// Configures HTTP/2.
     #[block(unused = "HTTP/2 is always enabled, with fixed limits")]
-    pub http2: Option<Http2>,
+    pub http2: Option<Http2Block>,
 }
 
 impl HttpServer {
@@ -106,7 +106,7 @@ impl HttpServer {
         if self.conn_limit > 0 {
             limits.connections = usize::try_from(self.conn_limit).unwrap_or(usize::MAX);
         }
-        let tls = self.tls.as_ref().map(Tls::server).transpose();
+        let tls = self.tls.as_ref().map(HttpServerTls::server).transpose();
         let tls = tls.map_err(|error| format!("http: tls: {error}"))?;
         Ok(Server {
             limits,
@@ -122,8 +122,8 @@ impl HttpServer {
     pub fn identification(
         &self,
         tenant_header: Option<HeaderName>,
-    ) -> Result<Identification, String> {
-        let identification = Identification::new(self.auth.as_ref(), false, tenant_header);
+    ) -> Result<ClientIdentifier, String> {
+        let identification = ClientIdentifier::new(self.auth.as_ref(), false, tenant_header);
         identification.map_err(|error| format!("http: auth: {error}"))
     }
 
@@ -134,7 +134,7 @@ impl HttpServer {
     pub async fn serve<B>(
         &self,
         ctx: &ComponentContext,
-        receiver: impl Receiver<B>,
+        receiver: impl HttpRequestHandler<B>,
         stop: CancellationToken,
     ) -> Result<(), ComponentError>
     where

@@ -92,7 +92,7 @@ impl PolledUrl {
     /// # Errors
     /// Fails on a timeout, an oversized response or any status other than 200.
     #[boxed]
-    pub async fn ask(
+    pub async fn fetch(
         &self,
         client: &HttpClient,
         bytes_max: usize,

@@ -194,14 +194,14 @@ impl PushEndpoint {
 }
 
 /// Sends requests to an endpoint.
-pub struct Pusher {
+pub struct PushClient {
     client: HttpClient,
     url: Result<Uri, ArgumentError>,
     headers: HeaderMap,
     timeout: Duration,
 }
 
-impl Pusher {
+impl PushClient {
     /// Creates a client without connecting.
     ///
     /// # Errors
@@ -401,7 +401,7 @@ mod tests {
             let text = format!("url = {url:?}");
             let warnings = crate::testing::warnings::<PushEndpoint>(&text);
             assert!(warnings[0].contains("data is queued"), "{warnings:?}");
-            let pusher = Pusher::new(&endpoint(&text).unwrap()).unwrap();
+            let pusher = PushClient::new(&endpoint(&text).unwrap()).unwrap();
             assert!(
                 pusher
                     .url()

@@ -1,6 +1,6 @@
 //! The `rule` block: one relabeling step.
 
-use engine::relabel::{Action, Rule, RuleError, Rules, Settings};
+use engine::relabel::{RelabelAction, RelabelRule, RelabelRules, RuleError, RuleSettings};
 
 use crate::ArgumentError;
 
@@ -9,8 +9,8 @@ use crate::ArgumentError;
 #[arguments(validate = Self::check)]
 pub struct RuleBlock {
     /// Relabeling action to perform.
-    #[attr(default = Action::Replace)]
-    pub action: Action,
+    #[attr(default = RelabelAction::Replace)]
+    pub action: RelabelAction,
     /// Modulus applied to the hash in the `hashmod` action.
     #[attr(default = 0)]
     pub modulus: u64,
@@ -49,8 +49,8 @@ impl RuleBlock {
     ///
     /// # Errors
     /// Fails if the rule is invalid.
-    pub fn compile(&self) -> Result<Rule, RuleError> {
-        Rule::new(Settings {
+    pub fn compile(&self) -> Result<RelabelRule, RuleError> {
+        RelabelRule::new(RuleSettings {
             action: self.action,
             source_labels: self.source_labels.clone(),
             separator: self.separator.clone(),
@@ -66,7 +66,8 @@ impl RuleBlock {
 ///
 /// # Errors
 /// Fails on the first invalid rule. Each block was already validated when it was decoded.
-pub fn compile(blocks: &[RuleBlock]) -> Result<Rules, RuleBlockError> {
-    let rules: Result<Vec<Rule>, RuleError> = blocks.iter().map(RuleBlock::compile).collect();
-    rules.map(Rules::new).map_err(RuleBlockError)
+pub fn compile(blocks: &[RuleBlock]) -> Result<RelabelRules, RuleBlockError> {
+    let rules: Result<Vec<RelabelRule>, RuleError> =
+        blocks.iter().map(RuleBlock::compile).collect();
+    rules.map(RelabelRules::new).map_err(RuleBlockError)
 }

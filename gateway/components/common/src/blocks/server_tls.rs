@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use engine::net::{
     client_certificates::ClientCertificates,
     server::Versions,
-    tls::{Pem, ServerTls, Settings, TlsError, left_out},
+    tls::{PemSource, ServerTls, TlsError, TlsSettings, left_out},
 };
 use syntax::Secret;
 
@@ -18,7 +18,7 @@ const CERTIFICATE_AGE: Duration = Duration::from_secs(1);
 /// TLS settings of a server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
-pub struct Tls {
+pub struct AdminTlsBlock {
     /// PEM-encoded server certificate chain.
     #[attr]
     pub cert_pem: Option<String>,
@@ -139,7 +139,7 @@ pub enum ServerTlsError {
     Tls(#[from] TlsError),
 }
 
-impl Tls {
+impl AdminTlsBlock {
     /// Validates the arguments.
     ///
     /// # Errors
@@ -205,7 +205,7 @@ impl Tls {
     pub fn server(&self) -> Result<ServerTls, ServerTlsError> {
         let key_pem = self.key_pem.as_ref().map(Secret::expose);
         let curves = self.curve_preferences.iter().map(|name| curve(name));
-        let settings = Settings {
+        let settings = TlsSettings {
             certificate: pem(self.cert_pem.as_deref(), &self.cert_file),
             key: pem(key_pem, &self.key_file),
             min_version: version(&self.min_version)?.to_owned(),
@@ -213,7 +213,7 @@ impl Tls {
             cipher_suites: self.cipher_suites.clone(),
             curves: curves.collect::<Result<_, _>>()?,
             reload_interval: CERTIFICATE_AGE,
-            ..Settings::default()
+            ..TlsSettings::default()
         };
         Ok(ServerTls::new(
             settings,
@@ -239,14 +239,14 @@ impl Tls {
     }
 }
 
-fn pem(text: Option<&str>, file: &Option<String>) -> Option<Pem> {
+fn pem(text: Option<&str>, file: &Option<String>) -> Option<PemSource> {
     match (
         text.unwrap_or_default(),
         file.as_deref().unwrap_or_default(),
     ) {
         ("", "") => None,
-        ("", file) => Some(Pem::File(PathBuf::from(file))),
-        (text, _) => Some(Pem::Text(text.to_owned())),
+        ("", file) => Some(PemSource::File(PathBuf::from(file))),
+        (text, _) => Some(PemSource::Text(text.to_owned())),
     }
 }
 

@@ -25,14 +25,14 @@ pub struct Glob {
     /// Matches a whole path.
     regex: Regex,
     /// The root directory and path segments of each brace expansion.
-    expansions: Arc<[(&'static str, Vec<Segment>)]>,
+    expansions: Arc<[(&'static str, Vec<GlobSegment>)]>,
     /// Whether the pattern is a literal path.
     is_path: bool,
 }
 
 /// One path segment of a pattern.
 #[derive(Clone, Debug)]
-enum Segment {
+enum GlobSegment {
     /// A literal name, which needs no directory listing.
     Name(String),
     Match(Regex),
@@ -42,7 +42,7 @@ enum Segment {
 
 /// The state of a directory walk.
 #[derive(Default)]
-struct Walk {
+struct DirectoryWalk {
     seen: usize,
     found: BTreeSet<PathBuf>,
     /// Device and inode of the ancestors matched by `**`, to detect symlink cycles.
@@ -50,15 +50,15 @@ struct Walk {
 }
 
 /// A directory entry.
-struct Entry {
+struct DirectoryEntry {
     name: String,
     path: PathBuf,
-    kind: Kind,
+    kind: EntryKind,
 }
 
 /// The type of an entry, after following symlinks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum EntryKind {
     File,
     Folder,
     /// Includes dangling symlinks.
@@ -92,16 +92,16 @@ impl Glob {
         let mut expansions = Vec::new();
         for expansion in alternatives(pattern).ok_or_else(bad)? {
             let steps = expansion.split('/').filter(|step| !step.is_empty()).map(
-                |step| -> Result<Segment, GlobError> {
+                |step| -> Result<GlobSegment, GlobError> {
                     Ok(match step {
-                        "**" => Segment::Folders,
-                        _ if step.contains(is_special) => Segment::Match(compile(step)?),
-                        _ => Segment::Name(step.to_owned()),
+                        "**" => GlobSegment::Folders,
+                        _ if step.contains(is_special) => GlobSegment::Match(compile(step)?),
+                        _ => GlobSegment::Name(step.to_owned()),
                     })
                 },
             );
             let root = if expansion.starts_with('/') { "/" } else { "." };
-            expansions.push((root, steps.collect::<Result<Vec<Segment>, _>>()?));
+            expansions.push((root, steps.collect::<Result<Vec<GlobSegment>, _>>()?));
         }
         Ok(Self {
             regex,
@@ -118,7 +118,7 @@ impl Glob {
     /// Returns the matching files, sorted. Follows symlinks and skips unreadable entries. This does
     /// blocking I/O.
     pub fn files(&self) -> Vec<PathBuf> {
-        let mut walk = Walk::default();
+        let mut walk = DirectoryWalk::default();
         if !self.is_path {
             let expansions = self.expansions.iter();
             expansions.for_each(|(root, steps)| walk.visit(root.as_ref(), steps));
@@ -131,32 +131,32 @@ fn is_special(letter: char) -> bool {
     matches!(letter, '*' | '?' | '[' | '{' | '\\')
 }
 
-impl Walk {
+impl DirectoryWalk {
     /// Collects the files under a directory that match `steps`.
-    fn visit(&mut self, folder: &Path, steps: &[Segment]) {
+    fn visit(&mut self, folder: &Path, steps: &[GlobSegment]) {
         let Some((step, rest)) = steps.split_first() else {
             return;
         };
         match step {
-            Segment::Name(name) => {
+            GlobSegment::Name(name) => {
                 let path = folder.join(name);
                 // Only check the last segment: a `stat` per directory would double the cost of the
                 // walk.
                 let kind = if rest.is_empty() {
-                    Kind::at(&path)
+                    EntryKind::at(&path)
                 } else {
-                    Kind::Folder
+                    EntryKind::Folder
                 };
                 self.enter(path, kind, rest);
             }
-            Segment::Match(regex) => {
+            GlobSegment::Match(regex) => {
                 for entry in self.entries(folder) {
                     if regex.is_match(&entry.name) {
                         self.enter(entry.path, entry.kind, rest);
                     }
                 }
             }
-            Segment::Folders => {
+            GlobSegment::Folders => {
                 let id = fs::metadata(folder).map(|about| (about.dev(), about.ino()));
                 let Ok(id) = id else { return };
                 if self.above.len() >= DEPTH_MAX || self.above.contains(&id) {
@@ -165,7 +165,7 @@ impl Walk {
                 self.above.push(id);
                 self.visit(folder, rest);
                 for entry in self.entries(folder) {
-                    if entry.kind == Kind::Folder {
+                    if entry.kind == EntryKind::Folder {
                         self.visit(&entry.path, steps);
                     } else if rest.is_empty() {
                         self.enter(entry.path, entry.kind, rest);
@@ -177,36 +177,36 @@ impl Walk {
     }
 
     /// Records a file at the last segment, or descends into a directory before it.
-    fn enter(&mut self, path: PathBuf, kind: Kind, rest: &[Segment]) {
+    fn enter(&mut self, path: PathBuf, kind: EntryKind, rest: &[GlobSegment]) {
         match kind {
-            Kind::Folder if !rest.is_empty() => self.visit(&path, rest),
-            Kind::File if rest.is_empty() => {
+            EntryKind::Folder if !rest.is_empty() => self.visit(&path, rest),
+            EntryKind::File if rest.is_empty() => {
                 self.found.insert(path);
             }
             _ => {}
         }
     }
 
-    fn entries(&mut self, folder: &Path) -> Vec<Entry> {
+    fn entries(&mut self, folder: &Path) -> Vec<DirectoryEntry> {
         let entries = fs::read_dir(folder).into_iter().flatten().flatten();
         let entries = entries.take(ENTRIES_MAX.saturating_sub(self.seen));
         let named = entries.filter_map(|entry| {
             let (name, path) = (entry.file_name().into_string().ok()?, entry.path());
             let found = entry.file_type().ok()?;
             let kind = if found.is_symlink() {
-                Kind::at(&path)
+                EntryKind::at(&path)
             } else {
-                Kind::of(found)
+                EntryKind::of(found)
             };
-            Some(Entry { name, path, kind })
+            Some(DirectoryEntry { name, path, kind })
         });
-        let found: Vec<Entry> = named.collect();
+        let found: Vec<DirectoryEntry> = named.collect();
         self.seen += found.len();
         found
     }
 }
 
-impl Kind {
+impl EntryKind {
     fn at(path: &Path) -> Self {
         fs::metadata(path).map_or(Self::Other, |about| Self::of(about.file_type()))
     }

@@ -12,16 +12,16 @@ use std::{
 };
 
 use engine::{batch::Labels, boxed, graph::ComponentError};
-use tail::{FileRegistry, Start, System, Tailer};
+use tail::{FileRegistry, HostFileSystem, TailStart, Tailer};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep_until},
 };
 
 use super::{
-    Source, StartPosition,
-    places::{FilePositions, Key},
-    reader::Tail,
+    StartPosition, TailSource,
+    file_positions::{FilePositions, TailerKey},
+    reader::TailedFile,
 };
 use crate::clock;
 
@@ -39,29 +39,29 @@ const QUIET_PAUSE_MAX: Duration = Duration::from_secs(3);
 const NEW_NANOSECONDS: u64 = 600_000_000_000;
 
 /// The tailed files, in all states.
-pub struct Logs<S: Source> {
+pub struct TailedFiles<S: TailSource> {
     source: Arc<S>,
-    wanted: BTreeMap<Key, Labels>,
-    running: BTreeMap<Key, Labels>,
+    wanted: BTreeMap<TailerKey, Labels>,
+    running: BTreeMap<TailerKey, Labels>,
     /// The time of the previous search. New files did not exist then.
     last_search: Option<u64>,
     /// Files created before this time are old files that the configuration did not match until now.
     /// `None` before the first search.
     old_before: Option<u64>,
     /// Files that cannot be read.
-    skipped: BTreeSet<Key>,
+    skipped: BTreeSet<TailerKey>,
     /// The files known to the tailers of each rank.
     known: Vec<Arc<FileRegistry>>,
     /// Recently active files, which are polled most often.
-    lively: Vec<Tail<S::Lines>>,
-    quiet: Vec<Tail<S::Lines>>,
+    lively: Vec<TailedFile<S::Lines>>,
+    quiet: Vec<TailedFile<S::Lines>>,
     /// Files being read. A task returns `None` for a file that it closed.
-    reading: JoinSet<(Key, Option<Tail<S::Lines>>)>,
+    reading: JoinSet<(TailerKey, Option<TailedFile<S::Lines>>)>,
     next_look: Instant,
     next_quiet_look: Instant,
 }
 
-impl<S: Source> Logs<S> {
+impl<S: TailSource> TailedFiles<S> {
     pub fn new(source: Arc<S>) -> Self {
         let now = Instant::now();
         Self {
@@ -99,7 +99,7 @@ impl<S: Source> Logs<S> {
         self.skipped.retain(|key| self.wanted.contains_key(key));
         let mut left = Vec::new();
         for tails in [&mut self.lively, &mut self.quiet] {
-            let is_gone = |tail: &mut Tail<S::Lines>| {
+            let is_gone = |tail: &mut TailedFile<S::Lines>| {
                 self.wanted.get(&tail.key) != self.running.get(&tail.key)
             };
             left.extend(tails.extract_if(.., is_gone));
@@ -112,7 +112,7 @@ impl<S: Source> Logs<S> {
 
     /// Assigns keys to targets. A path with several label sets gets one rank per set, under which
     /// its position is stored. Existing sets keep their rank, and new ones reuse free ranks.
-    fn ranked(&self, targets: Vec<(String, Labels)>) -> BTreeMap<Key, Labels> {
+    fn ranked(&self, targets: Vec<(String, Labels)>) -> BTreeMap<TailerKey, Labels> {
         let mut sets: BTreeMap<String, Vec<Labels>> = BTreeMap::new();
         for (path, labels) in targets {
             let sets = sets.entry(path).or_default();
@@ -122,7 +122,7 @@ impl<S: Source> Logs<S> {
         }
         let mut wanted = BTreeMap::new();
         for (path, mut sets) in sets {
-            let key = |rank| Key {
+            let key = |rank| TailerKey {
                 path: path.clone(),
                 rank,
             };
@@ -149,9 +149,11 @@ impl<S: Source> Logs<S> {
     /// Opens the wanted files that are not tailed yet.
     async fn begin(&mut self) -> Result<(), String> {
         let new = self.wanted.iter();
-        let is_new = |key: &Key| !self.running.contains_key(key) && !self.skipped.contains(key);
+        let is_new =
+            |key: &TailerKey| !self.running.contains_key(key) && !self.skipped.contains(key);
         let new = new.filter(|(key, _)| is_new(key));
-        let new: Vec<(Key, Labels)> = new.map(|(key, set)| (key.clone(), set.clone())).collect();
+        let new: Vec<(TailerKey, Labels)> =
+            new.map(|(key, set)| (key.clone(), set.clone())).collect();
         let mut logs = Vec::new();
         for (key, labels) in new {
             let position = match self.source.work().places.of(&key, &labels) {
@@ -187,20 +189,20 @@ impl<S: Source> Logs<S> {
             return Ok(());
         }
         // Tailers with a saved position claim their files first.
-        logs.sort_by_key(|(_, _, start, ..)| !matches!(start, Start::At(_)));
+        logs.sort_by_key(|(_, _, start, ..)| !matches!(start, TailStart::At(_)));
         let source = self.source.clone();
         let open = move || {
             let tails = logs.into_iter().map(|(key, known, start, lines)| {
-                let (disk, options) = (Arc::new(System), source.options(&key.path));
+                let (disk, options) = (Arc::new(HostFileSystem), source.options(&key.path));
                 let log = Tailer::new(disk, known, options, key.path.as_ref(), start);
-                Tail::new(key, log, lines)
+                TailedFile::new(key, log, lines)
             });
             // A rotated file belongs to its original tailer, so create all tailers before opening
             // any file.
-            let mut tails: Vec<Tail<S::Lines>> = tails.collect();
+            let mut tails: Vec<TailedFile<S::Lines>> = tails.collect();
             for tail in &mut tails {
                 tail.prepare();
-                tail.look(clock::nanoseconds());
+                tail.poll(clock::nanoseconds());
                 tail.save_position(&source.work().places);
             }
             tails
@@ -215,21 +217,21 @@ impl<S: Source> Logs<S> {
     /// Returns where to start reading a file, or `None` to skip it.
     fn start(
         &self,
-        key: &Key,
+        key: &TailerKey,
         labels: &Labels,
         place: Option<tail::ReadPosition>,
-    ) -> Option<Start> {
+    ) -> Option<TailStart> {
         if let Some(place) = place {
-            return Some(Start::At(place));
+            return Some(TailStart::At(place));
         }
         match (self.source.first(&key.path, labels), self.last_search) {
             (StartPosition::Never, _) => None,
-            (StartPosition::At(Start::End { before }), _) => Some(Start::End {
+            (StartPosition::At(TailStart::End { before }), _) => Some(TailStart::End {
                 before: before.max(self.old_before.unwrap_or_default()),
             }),
             (StartPosition::At(start), _) => Some(start),
-            (StartPosition::Beginning, None) => Some(Start::Beginning),
-            (StartPosition::Beginning, Some(since)) => Some(Start::New {
+            (StartPosition::Beginning, None) => Some(TailStart::Beginning),
+            (StartPosition::Beginning, Some(since)) => Some(TailStart::New {
                 since: since.max(new_since()),
             }),
         }
@@ -262,7 +264,7 @@ impl<S: Source> Logs<S> {
     /// # Errors
     /// Fails if polling panics or the positions cannot be loaded from the WAL.
     #[boxed]
-    pub async fn look(&mut self) -> Result<(), String> {
+    pub async fn poll_files(&mut self) -> Result<(), String> {
         // A file whose labels changed is reopened once its old tailer has finished.
         if self.running.len() + self.skipped.len() < self.wanted.len() {
             self.begin().await?;
@@ -275,7 +277,7 @@ impl<S: Source> Logs<S> {
         }
         let look = move || {
             let now = clock::nanoseconds();
-            tails.iter_mut().for_each(|tail| tail.look(now));
+            tails.iter_mut().for_each(|tail| tail.poll(now));
             tails
         };
         let tails = tokio::task::spawn_blocking(look).await;
@@ -294,7 +296,7 @@ impl<S: Source> Logs<S> {
     }
 
     /// Starts reading a file, or files it as active or idle.
-    fn sort(&mut self, mut tail: Tail<S::Lines>) {
+    fn sort(&mut self, mut tail: TailedFile<S::Lines>) {
         if tail.is_due {
             tail.is_due = false;
             let source = self.source.clone();
@@ -313,7 +315,7 @@ impl<S: Source> Logs<S> {
     }
 
     /// Reads a file to its end and closes it.
-    fn leave(&mut self, tail: Tail<S::Lines>) {
+    fn leave(&mut self, tail: TailedFile<S::Lines>) {
         let is_over = !self.wanted.contains_key(&tail.key);
         let source = self.source.clone();
         self.reading.spawn(async move {

@@ -1,29 +1,29 @@
 //! Tails files on behalf of components, and stores each file's position together with its lines.
 //!
-//! The component ([`Source`]) decides which files to read, where to start and what to do with the
+//! The component ([`TailSource`]) decides which files to read, where to start and what to do with the
 //! lines. Polling and reading are shared.
 
+mod file_positions;
 mod glob;
 mod logs;
 mod pattern;
-mod places;
 mod reader;
 mod search;
 
 use std::{future::Future, time::Duration};
 
-use tail::{Line, ReadPosition, Start};
+use tail::{ReadPosition, TailStart, TailedLine};
 use tokio::sync::Semaphore;
 
+pub use file_positions::{FilePositions, numbers};
 pub use glob::{Glob, GlobError};
-pub use logs::Logs;
-pub use pattern::Pattern;
-pub use places::{FilePositions, numbers};
-pub use search::Search;
+pub use logs::TailedFiles;
+pub use pattern::LabeledPattern;
+pub use search::GlobSearch;
 
 use engine::batch::Labels;
 
-use crate::positions::Position;
+use crate::positions::TargetPosition;
 
 /// Maximum number of files forwarding lines concurrently. Each may hold several megabytes.
 const TURNS: usize = 128;
@@ -32,21 +32,21 @@ const TURNS: usize = 128;
 const READS: usize = 4;
 
 /// A component that tails files.
-pub trait Source: Send + Sync + 'static {
+pub trait TailSource: Send + Sync + 'static {
     /// The sink for one file's lines.
-    type Lines: Lines;
+    type Lines: LineForwarder;
 
     /// The state shared by all its files.
     fn work(&self) -> &TailContext;
 
     /// Returns the options for reading a file.
-    fn options(&self, path: &str) -> tail::Options;
+    fn options(&self, path: &str) -> tail::TailOptions;
 
     /// Returns where to start a file that has no saved position.
     fn first(&self, path: &str, labels: &Labels) -> StartPosition;
 
     /// Creates the sink for a file with the given position.
-    fn lines(&self, path: &str, labels: &Labels, position: Position<5>) -> Self::Lines;
+    fn lines(&self, path: &str, labels: &Labels, position: TargetPosition<5>) -> Self::Lines;
 
     /// Reports the number of tailed files.
     fn count(&self, _logs: usize) {}
@@ -63,13 +63,13 @@ pub enum StartPosition {
     /// At the first line.
     Beginning,
     /// At the given position.
-    At(Start),
+    At(TailStart),
 }
 
 /// Buffers and forwards the lines of one file.
-pub trait Lines: Send + 'static {
+pub trait LineForwarder: Send + 'static {
     /// The committed position.
-    fn position(&self) -> &Position<5>;
+    fn position(&self) -> &TargetPosition<5>;
 
     /// Whether all added lines have been forwarded.
     fn is_empty(&self) -> bool;
@@ -78,7 +78,7 @@ pub trait Lines: Send + 'static {
     fn prepare(&mut self) {}
 
     /// Buffers lines that were read.
-    fn add(&mut self, lines: Vec<Line>);
+    fn add(&mut self, lines: Vec<TailedLine>);
 
     /// Whether buffered data is due to be flushed even without new lines.
     fn is_late(&self) -> bool {

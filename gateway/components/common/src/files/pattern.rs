@@ -12,14 +12,14 @@ use super::{Glob, GlobError};
 
 /// A glob pattern with the labels for its matches.
 #[derive(Clone, Debug)]
-pub struct Pattern {
+pub struct LabeledPattern {
     target: Target,
     path: String,
     glob: Glob,
     exclude: Option<Glob>,
 }
 
-impl Pattern {
+impl LabeledPattern {
     /// Returns the target's `__path__`, unless it is empty.
     pub fn path(target: &Target) -> Option<&str> {
         target.get("__path__").filter(|path| !path.is_empty())
@@ -109,9 +109,9 @@ mod tests {
             ("job", "x".to_owned()),
         ]);
         let exact = Target::new([("__path__", format!("{root}/a.log"))]);
-        let patterns = Pattern::all(&[target, exact]).unwrap();
+        let patterns = LabeledPattern::all(&[target, exact]).unwrap();
         let find = |age| -> Vec<String> {
-            let found = Pattern::find(&patterns, age);
+            let found = LabeledPattern::find(&patterns, age);
             let shown = found.iter().map(|target| {
                 let path = target.get("__path__").unwrap().strip_prefix(&root).unwrap();
                 format!("{path} {}", target.get("job").unwrap_or_default())
@@ -122,7 +122,7 @@ mod tests {
         std::thread::sleep(Duration::from_millis(20));
         assert!(find(Duration::from_millis(1)).is_empty());
         assert!(
-            Pattern::all(&[Target::new([("a", "b")])])
+            LabeledPattern::all(&[Target::new([("a", "b")])])
                 .unwrap()
                 .is_empty()
         );

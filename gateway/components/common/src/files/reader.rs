@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use tail::{Line, System, Tailer};
+use tail::{HostFileSystem, TailedLine, Tailer};
 use tokio::time::Instant;
 
 use super::{
-    Lines, TailContext,
-    places::{FilePositions, Key, numbers},
+    LineForwarder, TailContext,
+    file_positions::{FilePositions, TailerKey, numbers},
 };
 use crate::clock;
 
@@ -15,18 +15,18 @@ use crate::clock;
 const ACTIVE_PERIOD: Duration = Duration::from_secs(10);
 
 /// A tailed file and its buffered lines.
-pub(super) struct Tail<L> {
-    pub(super) key: Key,
+pub(super) struct TailedFile<L> {
+    pub(super) key: TailerKey,
     /// `None` while a blocking read is in progress.
-    log: Option<Tailer<System>>,
+    log: Option<Tailer<HostFileSystem>>,
     lines: L,
     news: Instant,
     /// Whether the last poll found work to do.
     pub(super) is_due: bool,
 }
 
-impl<L: Lines> Tail<L> {
-    pub(super) fn new(key: Key, log: Tailer<System>, lines: L) -> Self {
+impl<L: LineForwarder> TailedFile<L> {
+    pub(super) fn new(key: TailerKey, log: Tailer<HostFileSystem>, lines: L) -> Self {
         Self {
             key,
             log: Some(log),
@@ -42,9 +42,9 @@ impl<L: Lines> Tail<L> {
     }
 
     /// Checks for new data. Blocks.
-    pub(super) fn look(&mut self, now: u64) {
+    pub(super) fn poll(&mut self, now: u64) {
         let has_news = self.log.as_mut().is_some_and(|log| {
-            let has_news = log.look(now);
+            let has_news = log.poll(now);
             log_error(log);
             has_news
         });
@@ -97,7 +97,7 @@ impl<L: Lines> Tail<L> {
         }
     }
 
-    async fn read(&mut self, work: &TailContext) -> Vec<Line> {
+    async fn read(&mut self, work: &TailContext) -> Vec<TailedLine> {
         let (Some(mut log), Ok(_turn)) = (self.log.take(), work.reads.acquire().await) else {
             return Vec::new();
         };
@@ -132,7 +132,7 @@ impl<L: Lines> Tail<L> {
     }
 }
 
-fn log_error(log: &mut Tailer<System>) {
+fn log_error(log: &mut Tailer<HostFileSystem>) {
     for notice in log.take_notices() {
         tracing::warn!("{notice}");
     }

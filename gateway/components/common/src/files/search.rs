@@ -8,7 +8,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{GlobError, Pattern};
+use super::{GlobError, LabeledPattern};
 
 /// Searching may use one CPU divided by this number.
 const SHARE: u32 = 100;
@@ -17,8 +17,8 @@ const SHARE: u32 = 100;
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// Glob patterns and the schedule for searching them.
-pub struct Search {
-    patterns: Arc<[Pattern]>,
+pub struct GlobSearch {
+    patterns: Arc<[LabeledPattern]>,
     ignore_older_than: Duration,
     period: Duration,
     next: Instant,
@@ -26,7 +26,7 @@ pub struct Search {
     search: Option<(Instant, JoinHandle<Vec<Target>>)>,
 }
 
-impl Search {
+impl GlobSearch {
     /// # Errors
     /// Fails if a target has no valid pattern.
     pub fn new(
@@ -35,7 +35,7 @@ impl Search {
         period: Duration,
     ) -> Result<Self, GlobError> {
         Ok(Self {
-            patterns: Pattern::all(targets)?,
+            patterns: LabeledPattern::all(targets)?,
             ignore_older_than,
             period,
             next: Instant::now(),
@@ -54,7 +54,7 @@ impl Search {
         }
         let (patterns, age) = (self.patterns.clone(), self.ignore_older_than);
         let begin = || {
-            let find = move || Pattern::find(&patterns, age);
+            let find = move || LabeledPattern::find(&patterns, age);
             (Instant::now(), tokio::task::spawn_blocking(find))
         };
         let (since, search) = self.search.get_or_insert_with(begin);

@@ -9,10 +9,10 @@ use engine::{
 };
 use http::Uri;
 use kafka::{
-    Cluster, Settings,
-    consumer::Wanted,
+    ClusterClient, ClusterSettings,
+    consumer::TopicSubscription,
     dial::{Dialer, Stream},
-    sasl::{Hash, Sasl},
+    sasl::{SaslMechanism, ScramHash},
 };
 use regex::Regex;
 use tokio::time::sleep;
@@ -87,18 +87,18 @@ where
 
 /// The connection settings for a cluster.
 #[derive(Debug)]
-pub struct Access {
+pub struct KafkaConnectionConfig {
     pub brokers: Vec<String>,
     pub client_id: String,
     /// The TLS settings, and the server name to verify if it differs from the broker's host.
     pub tls: Option<(Arc<ClientTls>, Option<String>)>,
-    pub sasl: Option<Sasl>,
+    pub sasl: Option<SaslMechanism>,
     pub idle_timeout: Duration,
     /// Timeout for connecting and for each response.
     pub timeout: Duration,
 }
 
-impl Access {
+impl KafkaConnectionConfig {
     /// Creates settings without TLS or SASL.
     pub fn new(brokers: &[String], client_id: &str) -> Self {
         Self {
@@ -112,7 +112,7 @@ impl Access {
     }
 
     /// Creates a client without connecting.
-    pub fn cluster(self) -> Cluster {
+    pub fn cluster(self) -> ClusterClient {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let (tls, server_name) = self.tls.unzip();
         let dialer = Arc::new(dial::Dialer::new(dial::Settings {
@@ -120,7 +120,7 @@ impl Access {
             server_name: server_name.flatten(),
             ..dial::Settings::default()
         }));
-        Cluster::new(Settings {
+        ClusterClient::new(ClusterSettings {
             brokers: self.brokers,
             client_id: self.client_id,
             dialer: Dialer::new(move |place| {
@@ -161,15 +161,15 @@ pub fn with_password(
     mechanism: &str,
     user: &str,
     password: &str,
-) -> Result<Sasl, KafkaArgumentError> {
+) -> Result<SaslMechanism, KafkaArgumentError> {
     let (user, password) = (user.to_owned(), password.to_owned());
     let hash = match mechanism {
-        "PLAIN" => return Ok(Sasl::Plain { user, password }),
-        "SCRAM-SHA-256" => Hash::Sha256,
-        "SCRAM-SHA-512" => Hash::Sha512,
+        "PLAIN" => return Ok(SaslMechanism::Plain { user, password }),
+        "SCRAM-SHA-256" => ScramHash::Sha256,
+        "SCRAM-SHA-512" => ScramHash::Sha512,
         _ => return Err(KafkaArgumentError::Mechanism(mechanism.to_owned())),
     };
-    Ok(Sasl::Scram {
+    Ok(SaslMechanism::Scram {
         hash,
         user,
         password,
@@ -177,7 +177,7 @@ pub fn with_password(
 }
 
 /// Compiles a topic list. Names that start with `^` are regular expressions.
-pub fn wanted(topics: &[String]) -> Result<Wanted, KafkaArgumentError> {
+pub fn wanted(topics: &[String]) -> Result<TopicSubscription, KafkaArgumentError> {
     let mut names = Vec::new();
     let mut patterns: Vec<Regex> = Vec::new();
     for topic in topics {
@@ -194,7 +194,7 @@ pub fn wanted(topics: &[String]) -> Result<Wanted, KafkaArgumentError> {
         }
     }
     let only_names = patterns.is_empty().then(|| names.clone());
-    Ok(Wanted {
+    Ok(TopicSubscription {
         names: only_names,
         matches: Arc::new(move |name| {
             names.iter().any(|known| known == name)

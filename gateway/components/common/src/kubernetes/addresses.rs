@@ -7,9 +7,9 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use tokio::task::JoinSet;
 
 use super::{
-    client::{Access, own_namespace},
-    connection::Connection,
-    watch::{Events, Selector, WatchStatus, Watches},
+    client::{ApiServerConfig, own_namespace},
+    connection::ApiServerConnection,
+    watch::{WatchEventCounters, WatchFactory, WatchSelector, WatchStatus},
 };
 
 /// The fallback namespace.
@@ -17,12 +17,12 @@ const DEFAULT_NAMESPACE: &str = "default";
 
 /// A service in the cluster that Corten runs in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Service {
+pub struct ClusterService {
     name: String,
     namespace: String,
 }
 
-impl Service {
+impl ClusterService {
     /// Parses `name` or `name.namespace`. The namespace defaults to that of Corten's pod.
     pub fn new(text: &str) -> Self {
         let (name, namespace) = match text.split_once('.') {
@@ -51,18 +51,22 @@ impl Service {
     ) -> Result<(), ComponentError> {
         let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
-        let connection = Connection::to(&Access::Pod).await?;
-        let mut watches = Watches {
+        let connection = ApiServerConnection::to(&ApiServerConfig::Pod).await?;
+        let mut watches = WatchFactory {
             connection: &connection,
             board: &board,
             tasks: &mut tasks,
         };
-        let selector = Selector {
+        let selector = WatchSelector {
             label: format!("kubernetes.io/service-name={}", self.name),
-            ..Selector::default()
+            ..WatchSelector::default()
         };
         let namespaces = [self.namespace.clone()];
-        let seen = watches.namespaced::<EndpointSlice>(&namespaces, &selector, &Events::default());
+        let seen = watches.namespaced::<EndpointSlice>(
+            &namespaces,
+            &selector,
+            &WatchEventCounters::default(),
+        );
         loop {
             let slices = tokio::select! {
                 biased;
@@ -132,7 +136,7 @@ mod tests {
                 { "addresses": ["10.0.0.1"], "hostname": "tempo-0" },
             ])),
         ];
-        let service = Service::new("tempo.monitoring");
+        let service = ClusterService::new("tempo.monitoring");
         let found = |names| Vec::from_iter(service.addresses(slices.iter(), names));
         assert_eq!(found(false), ["10.0.0.1", "10.0.0.3"]);
         assert_eq!(found(true), ["tempo-0.tempo.monitoring"]);

@@ -34,7 +34,7 @@ const KUBECONFIG: &str = "KUBECONFIG";
 
 /// How to connect to the API server.
 #[derive(Clone, Debug)]
-pub enum Access {
+pub enum ApiServerConfig {
     /// A URL with HTTP client settings.
     Server(Uri, HttpClient, Box<HttpClientArguments>),
     /// A kubeconfig file.
@@ -45,13 +45,13 @@ pub enum Access {
 
 /// Identifies an API server and its credentials, so that connections can be shared.
 #[derive(Debug, PartialEq)]
-pub(super) enum Origin {
+pub(super) enum ConnectionKey {
     Server(Uri, Box<HttpClientArguments>),
     File(String, Option<Vec<u8>>),
     Pod,
 }
 
-impl Access {
+impl ApiServerConfig {
     /// Uses `KUBECONFIG` if it is set, like `kubectl`, and otherwise the in-cluster configuration.
     pub fn usual() -> Self {
         match std::env::var(KUBECONFIG) {
@@ -68,12 +68,14 @@ impl Access {
     }
 
     /// Equal origins connect to the same server as the same user.
-    pub(super) fn origin(&self) -> Origin {
+    pub(super) fn origin(&self) -> ConnectionKey {
         match self {
-            Self::Server(uri, _, arguments) => Origin::Server(uri.clone(), arguments.clone()),
+            Self::Server(uri, _, arguments) => {
+                ConnectionKey::Server(uri.clone(), arguments.clone())
+            }
             // Include the contents, because the file may change.
-            Self::File(path) => Origin::File(path.clone(), std::fs::read(path).ok()),
-            Self::Pod => Origin::Pod,
+            Self::File(path) => ConnectionKey::File(path.clone(), std::fs::read(path).ok()),
+            Self::Pod => ConnectionKey::Pod,
         }
     }
 
@@ -111,7 +113,7 @@ impl Access {
         let Self::Server(server, client, _) = server else {
             return Err(AccessError::NoUrl);
         };
-        let transport = layer.layer(Transport { server, client });
+        let transport = layer.layer(KubeTransport { server, client });
         Ok(Client::new(transport, "default"))
     }
 }
@@ -161,12 +163,12 @@ pub enum NamespaceError {
 
 /// Sends a Kubernetes client's requests through Corten's HTTP client.
 #[derive(Clone)]
-struct Transport {
+struct KubeTransport {
     server: Uri,
     client: HttpClient,
 }
 
-impl Transport {
+impl KubeTransport {
     /// Resolves a request path against the server URL.
     fn url(&self, request: &Uri) -> Result<Uri, http::Error> {
         let base = self.server.path().trim_end_matches('/');
@@ -177,8 +179,8 @@ impl Transport {
     }
 }
 
-impl Service<Request<Body>> for Transport {
-    type Response = Response<client::Body>;
+impl Service<Request<Body>> for KubeTransport {
+    type Response = Response<client::PooledBody>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, io::Error>> + Send>>;
 

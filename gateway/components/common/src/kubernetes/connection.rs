@@ -12,17 +12,20 @@ use prometheus_client::metrics::counter::Counter;
 
 use super::{
     AccessError,
-    client::{Access, OpenListener, Origin},
-    feed::Feed,
-    watch::{Events, Selector, StatusListener, Watch, WatchStatus, Watched},
+    client::{ApiServerConfig, ConnectionKey, OpenListener},
+    feed::SharedWatch,
+    watch::{
+        ResourceWatch, StatusListener, WatchEventCounters, WatchSelector, WatchStatus,
+        WatchedResource,
+    },
 };
 
 /// The connections in use.
-static CONNECTIONS: Mutex<Vec<Weak<Connection>>> = Mutex::new(Vec::new());
+static CONNECTIONS: Mutex<Vec<Weak<ApiServerConnection>>> = Mutex::new(Vec::new());
 
 /// A connection to an API server.
-pub struct Connection {
-    origin: Origin,
+pub struct ApiServerConnection {
+    origin: ConnectionKey,
     client: Client,
     places: Arc<WatchRegistry>,
 }
@@ -33,39 +36,39 @@ struct WatchRegistry(Mutex<Vec<RegisteredWatch>>);
 
 struct RegisteredWatch {
     path: String,
-    selector: Selector,
+    selector: WatchSelector,
     status_listener: Weak<dyn StatusListener>,
-    /// A [`Feed`] of any object kind.
+    /// A [`SharedWatch`] of any object kind.
     feed: Weak<dyn Any + Send + Sync>,
 }
 
 /// The listeners for the status and event counts of a watch.
 #[derive(Default)]
-pub(super) struct Listeners(Mutex<ListenerState>);
+pub(super) struct WatchListeners(Mutex<ListenerState>);
 
 #[derive(Default)]
 struct ListenerState {
-    listeners: Vec<Weak<Listener>>,
+    listeners: Vec<Weak<WatchListener>>,
     /// The current watch error.
     problem: Option<String>,
 }
 
-pub(super) struct Listener {
+pub(super) struct WatchListener {
     board: Arc<WatchStatus>,
-    events: Events,
+    events: WatchEventCounters,
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Connection {
+impl ApiServerConnection {
     /// Returns the existing connection with the same settings, or creates one.
     ///
     /// # Errors
     /// Fails if the API client cannot be created.
     #[boxed]
-    pub async fn to(access: &Access) -> Result<Arc<Self>, AccessError> {
+    pub async fn to(access: &ApiServerConfig) -> Result<Arc<Self>, AccessError> {
         let origin = access.origin();
         let find = |connections: &[Weak<Self>]| {
             let mut known = connections.iter().filter_map(Weak::upgrade);
@@ -97,23 +100,24 @@ impl Connection {
     }
 
     /// Returns the existing watch for this path and selector, or starts one.
-    pub(super) fn feed<O: Watched>(
+    pub(super) fn feed<O: WatchedResource>(
         self: &Arc<Self>,
         path: String,
-        selector: &Selector,
-        watch: impl FnOnce(Arc<dyn StatusListener>) -> Watch<O>,
-    ) -> Arc<Feed<O>> {
+        selector: &WatchSelector,
+        watch: impl FnOnce(Arc<dyn StatusListener>) -> ResourceWatch<O>,
+    ) -> Arc<SharedWatch<O>> {
         let mut places = lock(&self.places.0);
         places.retain(|place| place.feed.strong_count() > 0);
         let there = places
             .iter()
             .filter(|place| place.path == path && place.selector == *selector);
-        let mut feeds = there.filter_map(|place| place.feed.upgrade()?.downcast::<Feed<O>>().ok());
+        let mut feeds =
+            there.filter_map(|place| place.feed.upgrade()?.downcast::<SharedWatch<O>>().ok());
         if let Some(known) = feeds.find(|feed| !feed.has_ended()) {
             return known;
         }
-        let feed = Arc::new(Feed::new(path.clone(), self, watch));
-        let weak: Weak<Feed<O>> = Arc::downgrade(&feed);
+        let feed = Arc::new(SharedWatch::new(path.clone(), self, watch));
+        let weak: Weak<SharedWatch<O>> = Arc::downgrade(&feed);
         places.push(RegisteredWatch {
             path,
             selector: selector.clone(),
@@ -137,8 +141,8 @@ impl OpenListener for WatchRegistry {
     }
 }
 
-impl Listener {
-    pub(super) fn new(board: &Arc<WatchStatus>, events: &Events) -> Self {
+impl WatchListener {
+    pub(super) fn new(board: &Arc<WatchStatus>, events: &WatchEventCounters) -> Self {
         Self {
             board: board.clone(),
             events: events.clone(),
@@ -151,8 +155,8 @@ impl Listener {
     }
 }
 
-impl Listeners {
-    pub(super) fn admit(&self, path: &str, listener: &Arc<Listener>) {
+impl WatchListeners {
+    pub(super) fn admit(&self, path: &str, listener: &Arc<WatchListener>) {
         let mut known = lock(&self.0);
         known.listeners.push(Arc::downgrade(listener));
         if let Some(problem) = &known.problem {
@@ -166,13 +170,13 @@ impl Listeners {
     }
 
     /// Increments an event counter of every listener.
-    pub(super) fn count(&self, counter: fn(&Events) -> &Counter, by: usize) {
+    pub(super) fn count(&self, counter: fn(&WatchEventCounters) -> &Counter, by: usize) {
         self.notify_listeners(|listener| {
             counter(&listener.events).inc_by(by as u64);
         });
     }
 
-    fn notify_listeners(&self, notify_listeners: impl Fn(&Listener)) {
+    fn notify_listeners(&self, notify_listeners: impl Fn(&WatchListener)) {
         let mut known = lock(&self.0);
         known.listeners.retain(|listener| match listener.upgrade() {
             Some(listener) => {
@@ -184,7 +188,7 @@ impl Listeners {
     }
 }
 
-impl StatusListener for Listeners {
+impl StatusListener for WatchListeners {
     fn failed(&self, path: &str, message: String) {
         lock(&self.0).problem = Some(message.clone());
         self.notify_listeners(|listener| listener.board.failed(path, message.clone()));

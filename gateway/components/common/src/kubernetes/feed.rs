@@ -10,13 +10,13 @@ use tokio::{sync::Notify, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    connection::{Connection, Listener, Listeners, lock},
+    connection::{ApiServerConnection, WatchListener, WatchListeners, lock},
     store::{Cacheable, ObjectStore, Reflector},
-    watch::{EventHandler, StatusListener, Watch, Watched},
+    watch::{EventHandler, ResourceWatch, StatusListener, WatchedResource},
 };
 
 /// A shared watch. It stops when the last reference is dropped.
-pub(super) struct Feed<O> {
+pub(super) struct SharedWatch<O> {
     path: String,
     subscribers: Arc<WatchSubscribers<O>>,
     /// Caches shared by subscribers that need the same fields.
@@ -25,7 +25,7 @@ pub(super) struct Feed<O> {
     /// Aborted on drop.
     _task: JoinSet<()>,
     /// Keeps the connection alive, so that others can find this feed through it.
-    _connection: Arc<Connection>,
+    _connection: Arc<ApiServerConnection>,
 }
 
 /// The subscribers of a feed.
@@ -45,12 +45,12 @@ struct FeedState<O> {
 
 /// A subscription, which is active while it is referenced.
 struct WatchSubscription<O> {
-    listeners: Arc<Listeners>,
+    listeners: Arc<WatchListeners>,
     told: Mutex<WatchSubscriber<O>>,
 }
 
 struct WatchSubscriber<O> {
-    taker: Box<dyn EventHandler<O>>,
+    event_sink: Box<dyn EventHandler<O>>,
     /// Whether it joined mid-stream and waits for the next list.
     waits: bool,
 }
@@ -58,23 +58,23 @@ struct WatchSubscriber<O> {
 /// An object cache shared by all subscribers with the same cached type.
 struct SharedStore<K: Cacheable> {
     store: Arc<ObjectStore<K>>,
-    listeners: Arc<Listeners>,
+    listeners: Arc<WatchListeners>,
     _seat: Arc<WatchSubscription<K::Object>>,
-    feed: Arc<Feed<K::Object>>,
+    feed: Arc<SharedWatch<K::Object>>,
 }
 
 /// A handle to a shared cache.
 pub(super) struct StoreHandle<K: Cacheable> {
     shared: Arc<SharedStore<K>>,
     /// Dropping it stops the notifications.
-    _listener: Arc<Listener>,
+    _listener: Arc<WatchListener>,
 }
 
-impl<O: Watched> Feed<O> {
+impl<O: WatchedResource> SharedWatch<O> {
     pub(super) fn new(
         path: String,
-        connection: &Arc<Connection>,
-        watch: impl FnOnce(Arc<dyn StatusListener>) -> Watch<O>,
+        connection: &Arc<ApiServerConnection>,
+        watch: impl FnOnce(Arc<dyn StatusListener>) -> ResourceWatch<O>,
     ) -> Self {
         let subscribers: Arc<WatchSubscribers<O>> = Arc::default();
         let (watch, mut told) = (watch(subscribers.clone()), subscribers.clone());
@@ -114,7 +114,7 @@ impl<O: Watched> Feed<O> {
     /// Returns a handle to the cache of `K`. Creating a new cache triggers a relist.
     pub(super) fn store_handle<K: Cacheable<Object = O>>(
         self: Arc<Self>,
-        listener: Listener,
+        listener: WatchListener,
     ) -> StoreHandle<K> {
         let listener = Arc::new(listener);
         let mut shared = lock(&self.shared);
@@ -129,7 +129,7 @@ impl<O: Watched> Feed<O> {
                 _listener: listener,
             };
         }
-        let (store, listeners): (Arc<ObjectStore<K>>, Arc<Listeners>) = Default::default();
+        let (store, listeners): (Arc<ObjectStore<K>>, Arc<WatchListeners>) = Default::default();
         listeners.admit(&self.path, &listener);
         let reflector = Reflector::new(&store, &listeners);
         let new = Arc::new(SharedStore {
@@ -149,19 +149,19 @@ impl<O: Watched> Feed<O> {
     /// Delivers events to a handler until the watch ends or the future is dropped.
     pub(super) async fn subscribe(
         self: Arc<Self>,
-        taker: impl EventHandler<O>,
-        listener: Listener,
+        event_sink: impl EventHandler<O>,
+        listener: WatchListener,
     ) {
-        let (listeners, listener) = (Arc::<Listeners>::default(), Arc::new(listener));
+        let (listeners, listener) = (Arc::<WatchListeners>::default(), Arc::new(listener));
         listeners.admit(&self.path, &listener);
-        let _seat = self.admit(taker, listeners);
+        let _seat = self.admit(event_sink, listeners);
         self.ended.cancelled().await;
     }
 
     fn admit(
         &self,
-        taker: impl EventHandler<O>,
-        listeners: Arc<Listeners>,
+        event_sink: impl EventHandler<O>,
+        listeners: Arc<WatchListeners>,
     ) -> Arc<WatchSubscription<O>> {
         let mut known = lock(&self.subscribers.known);
         if let Some(problem) = &known.problem {
@@ -174,7 +174,7 @@ impl<O: Watched> Feed<O> {
         let subscription = Arc::new(WatchSubscription {
             listeners,
             told: Mutex::new(WatchSubscriber {
-                taker: Box::new(taker),
+                event_sink: Box::new(event_sink),
                 waits: known.has_begun,
             }),
         });
@@ -205,8 +205,8 @@ impl<O> FeedState<O> {
     }
 }
 
-impl<O: Watched> EventHandler<O> for Arc<WatchSubscribers<O>> {
-    fn take(&mut self, event: Event<O>) {
+impl<O: WatchedResource> EventHandler<O> for Arc<WatchSubscribers<O>> {
+    fn handle_event(&mut self, event: Event<O>) {
         let begins = matches!(event, Event::Init);
         let mut known = lock(&self.known);
         known.has_begun = !begins;
@@ -215,30 +215,30 @@ impl<O: Watched> EventHandler<O> for Arc<WatchSubscribers<O>> {
         if let Some((last, others)) = subscribers.split_last() {
             others
                 .iter()
-                .for_each(|subscription| subscription.take(event.clone()));
-            last.take(event);
+                .for_each(|subscription| subscription.handle_event(event.clone()));
+            last.handle_event(event);
         }
     }
 
     fn failed(&mut self, error: &Error) {
         let subscribers = lock(&self.known).subscribers();
         for subscription in subscribers {
-            lock(&subscription.told).taker.failed(error);
+            lock(&subscription.told).event_sink.failed(error);
         }
     }
 }
 
-impl<O: Watched> WatchSubscription<O> {
-    fn take(&self, event: Event<O>) {
+impl<O: WatchedResource> WatchSubscription<O> {
+    fn handle_event(&self, event: Event<O>) {
         let mut told = lock(&self.told);
         told.waits &= !matches!(event, Event::Init);
         if !told.waits {
-            told.taker.take(event);
+            told.event_sink.handle_event(event);
         }
     }
 }
 
-impl<O: Watched> StatusListener for WatchSubscribers<O> {
+impl<O: WatchedResource> StatusListener for WatchSubscribers<O> {
     fn failed(&self, path: &str, message: String) {
         let mut known = lock(&self.known);
         known.problem = Some(message.clone());

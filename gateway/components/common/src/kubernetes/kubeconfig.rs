@@ -19,7 +19,7 @@ const BEYOND: [&str; 5] = ["exec", "auth-provider", "as", "as-uid", "as-groups"]
 /// Fails if the file is unreadable or incomplete.
 pub(super) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>, KubeconfigError> {
     let text = std::fs::read_to_string(path)?;
-    let file = Block(
+    let file = YamlMapping(
         parse_yaml_texts(&text)
             .map_err(KubeconfigError::Yaml)?
             .as_object()
@@ -94,9 +94,9 @@ pub(super) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>,
 
 /// A YAML mapping.
 #[derive(Default)]
-struct Block(Object);
+struct YamlMapping(Object);
 
-impl Block {
+impl YamlMapping {
     /// Returns a string field, or an empty string.
     fn text(&self, name: &str) -> String {
         match self.0.get(name) {

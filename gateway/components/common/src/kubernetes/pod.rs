@@ -10,7 +10,7 @@ use super::{
 
 /// A cached pod.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Pod {
+pub struct CachedPod {
     pub namespace: Box<str>,
     pub name: Box<str>,
     pub uid: Box<str>,
@@ -46,7 +46,7 @@ pub struct CachedPort {
     pub protocol: Box<str>,
 }
 
-impl Cacheable for Pod {
+impl Cacheable for CachedPod {
     type Object = PodObject;
 
     fn keep(pod: PodObject) -> Self {
@@ -113,7 +113,7 @@ impl CachedPort {
     }
 }
 
-impl HasMetadata for Pod {
+impl HasMetadata for CachedPod {
     fn name(&self) -> &str {
         &self.name
     }
@@ -128,7 +128,7 @@ impl HasMetadata for Pod {
 }
 
 /// Returns the labels of every target that the pod backs.
-pub fn labels(pod: &Pod) -> TargetLabelBuilder {
+pub fn labels(pod: &CachedPod) -> TargetLabelBuilder {
     let mut labels = TargetLabelBuilder::default();
     labels.set("pod_ip", &*pod.ip);
     labels.set("pod_node_name", &*pod.node);
@@ -192,7 +192,7 @@ mod tests {
     fn cached_pod_keeps_only_labeled_fields() {
         let [old, same, other] =
             [("1", "Running"), ("2", "Running"), ("3", "Failed")].map(|(version, phase)| {
-                Pod::keep(serde_json::from_value(pod(version, phase)).unwrap())
+                CachedPod::keep(serde_json::from_value(pod(version, phase)).unwrap())
             });
         assert!(old.is_same(&same) && !old.is_same(&other));
         let containers: Vec<_> = old
@@ -214,6 +214,6 @@ mod tests {
         }
         assert!(!format!("{old:?}").contains("PASSWORD"));
         let empty: PodObject = serde_json::from_value(json!({ "metadata": {} })).unwrap();
-        assert!(Pod::keep(empty).containers.is_empty());
+        assert!(CachedPod::keep(empty).containers.is_empty());
     }
 }

@@ -38,23 +38,23 @@ const NOT_FOUND: u16 = 404;
 
 /// A reference to a Secret or ConfigMap.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Reference {
-    pub kind: Kind,
+pub struct ObjectReference {
+    pub kind: ReferenceKind,
     pub namespace: String,
     pub name: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Kind {
+pub enum ReferenceKind {
     ConfigMap,
     Secret,
 }
 
-impl fmt::Display for Reference {
+impl fmt::Display for ObjectReference {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match self.kind {
-            Kind::ConfigMap => "config map",
-            Kind::Secret => "secret",
+            ReferenceKind::ConfigMap => "config map",
+            ReferenceKind::Secret => "secret",
         };
         write!(formatter, "the {kind} {}/{}", self.namespace, self.name)
     }
@@ -68,13 +68,16 @@ pub type Data = Result<BTreeMap<String, Secret>, String>;
 pub enum ReferenceError {
     /// The object has not been fetched yet.
     #[error("{0} has not been read yet")]
-    Pending(Reference),
+    Pending(ObjectReference),
     /// Fetching the object failed with this message.
     #[error("{0}")]
     Unreadable(String),
     /// The object does not have the key.
     #[error("{reference} has no key {key:?}")]
-    MissingKey { reference: Reference, key: String },
+    MissingKey {
+        reference: ObjectReference,
+        key: String,
+    },
 }
 
 /// The last result of reading an object. `None` before the first read.
@@ -83,7 +86,7 @@ pub type Known = Option<Arc<Data>>;
 /// A key selector in a custom resource.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Key {
+pub struct KeySelector {
     pub name: String,
     key: String,
 }
@@ -92,19 +95,19 @@ pub struct Key {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AnyKey {
-    secret: Option<Key>,
-    config_map: Option<Key>,
+    secret: Option<KeySelector>,
+    config_map: Option<KeySelector>,
 }
 
 /// Resolves a resource's references in its namespace, and records which objects it used.
-pub struct Reader<'a> {
+pub struct ReferenceResolver<'a> {
     namespace: &'a str,
-    find: &'a dyn Fn(&Reference) -> Known,
-    read: RefCell<Vec<(Reference, Known)>>,
+    find: &'a dyn Fn(&ObjectReference) -> Known,
+    read: RefCell<Vec<(ObjectReference, Known)>>,
 }
 
-impl<'a> Reader<'a> {
-    pub fn new(namespace: &'a str, find: &'a dyn Fn(&Reference) -> Known) -> Self {
+impl<'a> ReferenceResolver<'a> {
+    pub fn new(namespace: &'a str, find: &'a dyn Fn(&ObjectReference) -> Known) -> Self {
         let read = RefCell::default();
         Self {
             namespace,
@@ -117,8 +120,8 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Fails if the Secret or key is missing.
-    pub fn secret(&self, key: &Key) -> Result<Secret, ReferenceError> {
-        self.text(Kind::Secret, key)
+    pub fn secret(&self, key: &KeySelector) -> Result<Secret, ReferenceError> {
+        self.text(ReferenceKind::Secret, key)
     }
 
     /// Returns a value from a Secret or ConfigMap, or `None` if neither is specified.
@@ -127,19 +130,19 @@ impl<'a> Reader<'a> {
     /// Fails if the object or key is missing.
     pub fn any(&self, key: &AnyKey) -> Result<Option<Secret>, ReferenceError> {
         match (&key.secret, &key.config_map) {
-            (Some(key), _) => self.text(Kind::Secret, key).map(Some),
-            (None, Some(key)) => self.text(Kind::ConfigMap, key).map(Some),
+            (Some(key), _) => self.text(ReferenceKind::Secret, key).map(Some),
+            (None, Some(key)) => self.text(ReferenceKind::ConfigMap, key).map(Some),
             (None, None) => Ok(None),
         }
     }
 
     /// Returns the objects that were used.
-    pub fn into_read(self) -> Vec<(Reference, Known)> {
+    pub fn into_read(self) -> Vec<(ObjectReference, Known)> {
         self.read.into_inner()
     }
 
-    fn text(&self, kind: Kind, key: &Key) -> Result<Secret, ReferenceError> {
-        let reference = Reference {
+    fn text(&self, kind: ReferenceKind, key: &KeySelector) -> Result<Secret, ReferenceError> {
+        let reference = ObjectReference {
             kind,
             namespace: self.namespace.to_owned(),
             name: key.name.clone(),
@@ -169,10 +172,10 @@ fn without_end_of_line(text: &Secret) -> Secret {
 }
 
 /// The watched objects.
-pub struct References {
+pub struct ReferenceCache {
     client: Client,
     board: Arc<WatchStatus>,
-    followed: Mutex<HashMap<Reference, WatchedReference>>,
+    followed: Mutex<HashMap<ObjectReference, WatchedReference>>,
 }
 
 /// The last result of reading an object.
@@ -189,7 +192,7 @@ struct WatchedReference {
     _task: JoinSet<()>,
 }
 
-impl References {
+impl ReferenceCache {
     pub fn new(client: Client, board: Arc<WatchStatus>) -> Self {
         Self {
             client,
@@ -199,7 +202,7 @@ impl References {
     }
 
     /// Returns an object's last known state, and starts watching it.
-    pub fn find(&self, reference: &Reference) -> Known {
+    pub fn find(&self, reference: &ObjectReference) -> Known {
         let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
         let found = followed
             .entry(reference.clone())
@@ -223,19 +226,23 @@ impl References {
     }
 
     /// Stops watching the objects that are no longer referenced.
-    pub fn retain(&self, is_wanted: impl Fn(&Reference) -> bool) {
+    pub fn retain(&self, is_wanted: impl Fn(&ObjectReference) -> bool) {
         let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
         followed.retain(|reference, _| is_wanted(reference));
     }
 
-    fn follow(&self, reference: &Reference) -> WatchedReference {
+    fn follow(&self, reference: &ObjectReference) -> WatchedReference {
         let known: Arc<Mutex<LastRead>> = Arc::default();
         let (client, board) = (self.client.clone(), self.board.clone());
         let (reference, kept) = (reference.clone(), known.clone());
         let mut task = JoinSet::new();
         match reference.kind {
-            Kind::ConfigMap => task.spawn(follow::<ConfigMap>(client, board, reference, kept)),
-            Kind::Secret => task.spawn(follow::<SecretObject>(client, board, reference, kept)),
+            ReferenceKind::ConfigMap => {
+                task.spawn(follow::<ConfigMap>(client, board, reference, kept))
+            }
+            ReferenceKind::Secret => {
+                task.spawn(follow::<SecretObject>(client, board, reference, kept))
+            }
         };
         WatchedReference { known, _task: task }
     }
@@ -275,7 +282,7 @@ impl HasData for SecretObject {
 async fn follow<K: HasData>(
     client: Client,
     board: Arc<WatchStatus>,
-    reference: Reference,
+    reference: ObjectReference,
     last: Arc<Mutex<LastRead>>,
 ) {
     let objects: Api<K> = Api::namespaced(client, &reference.namespace);
@@ -355,13 +362,13 @@ mod tests {
                 pairs.map(|(key, text)| ((*key).to_owned(), Secret::new((*text).to_owned())));
             Some(Arc::new(Ok(into_entries.collect())))
         };
-        let find = |reference: &Reference| match reference.name.as_str() {
+        let find = |reference: &ObjectReference| match reference.name.as_str() {
             "late" => None,
             "gone" => Some(Arc::new(Err(format!("{reference} does not exist")))),
             _ => data(&[("password", "hidden"), ("echoed", "hidden\r\n")]),
         };
-        let reader = Reader::new("shop", &find);
-        let key = |name: &str, key: &str| Key {
+        let reader = ReferenceResolver::new("shop", &find);
+        let key = |name: &str, key: &str| KeySelector {
             name: name.to_owned(),
             key: key.to_owned(),
         };

@@ -1,13 +1,13 @@
 //! Relabeling rules in custom resources.
 
-use engine::relabel::{Action, Rule, RuleError, Settings};
+use engine::relabel::{RelabelAction, RelabelRule, RuleError, RuleSettings};
 use serde::Deserialize;
 use syntax::{FromValue, Value};
 
 /// The Prometheus Operator's `RelabelConfig`. An empty `regex` or `action` selects the default.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Relabeling {
+pub struct RelabelConfig {
     source_labels: Vec<String>,
     separator: Option<String>,
     target_label: String,
@@ -17,17 +17,17 @@ pub struct Relabeling {
     action: String,
 }
 
-impl Relabeling {
+impl RelabelConfig {
     /// Compiles the rule.
     ///
     /// # Errors
     /// Fails if the rule is invalid.
-    pub fn compile(&self) -> Result<Rule, RuleError> {
-        let mut settings = Settings {
+    pub fn compile(&self) -> Result<RelabelRule, RuleError> {
+        let mut settings = RuleSettings {
             source_labels: self.source_labels.clone(),
             modulus: self.modulus,
             target_label: self.target_label.clone(),
-            ..Settings::default()
+            ..RuleSettings::default()
         };
         let regex = Some(&self.regex).filter(|regex| !regex.is_empty());
         for (given, setting) in [
@@ -42,13 +42,13 @@ impl Relabeling {
         if !self.action.is_empty() {
             // Actions are case-insensitive, as in `LabelMap`.
             let word = Value::from(self.action.to_lowercase());
-            let action = Action::from_value(&word);
+            let action = RelabelAction::from_value(&word);
             settings.action = action.map_err(|error| RuleError {
                 argument: "action",
                 message: error.to_string(),
             })?;
         }
-        Rule::new(settings)
+        RelabelRule::new(settings)
     }
 }
 
@@ -61,13 +61,13 @@ mod tests {
     #[test]
     fn keeps_empty_replacement_and_separator() {
         let rule = json!({ "targetLabel": "x", "replacement": "", "separator": "", "regex": "" });
-        let expected = Settings {
+        let expected = RuleSettings {
             target_label: "x".to_owned(),
             replacement: String::new(),
             separator: String::new(),
-            ..Settings::default()
+            ..RuleSettings::default()
         };
-        let rule = Relabeling::deserialize(rule).unwrap().compile().unwrap();
-        assert_eq!(rule, Rule::new(expected).unwrap());
+        let rule = RelabelConfig::deserialize(rule).unwrap().compile().unwrap();
+        assert_eq!(rule, RelabelRule::new(expected).unwrap());
     }
 }

@@ -1,6 +1,6 @@
 //! Arguments for connecting to a Kubernetes API server.
 
-use super::{AccessError, client::Access};
+use super::{AccessError, client::ApiServerConfig};
 use crate::{ArgumentError, blocks::http_client::HttpClientArguments};
 
 /// How to connect to the Kubernetes API server. Without `api_server` and `kubeconfig_file`, the
@@ -59,14 +59,14 @@ impl ServerArguments {
     ///
     /// # Errors
     /// Fails if a file named by the HTTP client arguments cannot be read.
-    pub fn access(&self) -> Result<Access, AccessError> {
+    pub fn access(&self) -> Result<ApiServerConfig, AccessError> {
         match (self.kubeconfig_file.as_str(), self.api_server.as_str()) {
-            ("", "") => Ok(Access::Pod),
+            ("", "") => Ok(ApiServerConfig::Pod),
             ("", server) => {
-                let access = Access::server(server, &self.client);
+                let access = ApiServerConfig::server(server, &self.client);
                 access.map_err(|error| AccessError::ApiServer(Box::new(error)))
             }
-            (file, _) => Ok(Access::File(file.to_owned())),
+            (file, _) => Ok(ApiServerConfig::File(file.to_owned())),
         }
     }
 }

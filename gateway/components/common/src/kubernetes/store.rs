@@ -17,14 +17,14 @@ use kube::{
 use tokio::sync::watch;
 
 use super::{
-    connection::Listeners,
-    watch::{EventHandler, Objects, Watched, is_refused, key},
+    connection::WatchListeners,
+    watch::{EventHandler, Objects, WatchedResource, is_refused, key},
 };
 
 /// The cached form of an API object.
 pub trait Cacheable: Send + Sync + Sized + 'static {
     /// The object as the API server returns it.
-    type Object: Watched;
+    type Object: WatchedResource;
 
     fn keep(object: Self::Object) -> Self;
 
@@ -35,7 +35,7 @@ pub trait Cacheable: Send + Sync + Sized + 'static {
 }
 
 /// Most kinds have few objects, so they are cached almost unchanged.
-impl<K: Watched> Cacheable for K {
+impl<K: WatchedResource> Cacheable for K {
     type Object = K;
 
     fn keep(mut object: K) -> K {
@@ -115,13 +115,13 @@ impl<K> ObjectStore<K> {
 /// Applies watch events to a store.
 pub(super) struct Reflector<K> {
     store: Arc<ObjectStore<K>>,
-    listeners: Arc<Listeners>,
+    listeners: Arc<WatchListeners>,
     /// The keys seen by the list in progress.
     listed: HashSet<String>,
 }
 
 impl<K: Cacheable> Reflector<K> {
-    pub(super) fn new(store: &Arc<ObjectStore<K>>, listeners: &Arc<Listeners>) -> Self {
+    pub(super) fn new(store: &Arc<ObjectStore<K>>, listeners: &Arc<WatchListeners>) -> Self {
         Self {
             store: store.clone(),
             listeners: listeners.clone(),
@@ -158,7 +158,7 @@ impl<K: Cacheable> Reflector<K> {
 }
 
 impl<K: Cacheable> EventHandler<K::Object> for Reflector<K> {
-    fn take(&mut self, event: Event<K::Object>) {
+    fn handle_event(&mut self, event: Event<K::Object>) {
         let has_changed = match event {
             Event::Init => {
                 self.listed.clear();

@@ -21,8 +21,8 @@ use super::store::ObjectStore;
 pub use super::store::{Cacheable, keyed};
 use super::{
     client::{OpenListener, explain},
-    connection::{Connection, Listener},
-    feed::{Feed, StoreHandle},
+    connection::{ApiServerConnection, WatchListener},
+    feed::{SharedWatch, StoreHandle},
     labels::{name, namespace},
 };
 
@@ -60,7 +60,7 @@ pub struct WatchStatus {
 
 /// Counters of watch events for one kind.
 #[derive(Clone, Debug, Default)]
-pub struct Events {
+pub struct WatchEventCounters {
     pub added: Counter,
     pub updated: Counter,
     pub deleted: Counter,
@@ -126,12 +126,12 @@ impl OpenListener for WatchStatus {
 
 /// Label and field selectors of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Selector {
+pub struct WatchSelector {
     pub label: String,
     pub field: String,
 }
 
-impl Selector {
+impl WatchSelector {
     fn config(&self) -> Config {
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let config = Config {
@@ -162,8 +162,8 @@ impl Selector {
 }
 
 /// Starts watches.
-pub struct Watches<'a> {
-    pub connection: &'a Arc<Connection>,
+pub struct WatchFactory<'a> {
+    pub connection: &'a Arc<ApiServerConnection>,
     pub board: &'a Arc<WatchStatus>,
     pub tasks: &'a mut JoinSet<()>,
 }
@@ -171,13 +171,13 @@ pub struct Watches<'a> {
 /// The cached objects of one kind across the watched namespaces.
 pub struct WatchedObjects<K: Cacheable>(Vec<StoreHandle<K>>);
 
-impl Watches<'_> {
+impl WatchFactory<'_> {
     /// Watches a kind in `namespaces`, or in all namespaces if the list is empty.
     pub fn namespaced<K>(
         &mut self,
         namespaces: &[String],
-        selector: &Selector,
-        events: &Events,
+        selector: &WatchSelector,
+        events: &WatchEventCounters,
     ) -> WatchedObjects<K>
     where
         K: Cacheable,
@@ -188,7 +188,7 @@ impl Watches<'_> {
         }
         let handles = namespaces.iter().map(|name| {
             let feed = self.within::<K::Object>(name, selector);
-            feed.store_handle::<K>(Listener::new(self.board, events))
+            feed.store_handle::<K>(WatchListener::new(self.board, events))
         });
         let handles = handles.collect();
         self.seen(handles)
@@ -197,11 +197,11 @@ impl Watches<'_> {
     /// Watches a kind in the whole cluster.
     pub fn everywhere<K: Cacheable>(
         &mut self,
-        selector: &Selector,
-        events: &Events,
+        selector: &WatchSelector,
+        events: &WatchEventCounters,
     ) -> WatchedObjects<K> {
         let feed = self.in_cluster::<K::Object>(selector);
-        let store_handle = feed.store_handle::<K>(Listener::new(self.board, events));
+        let store_handle = feed.store_handle::<K>(WatchListener::new(self.board, events));
         self.seen(vec![store_handle])
     }
 
@@ -209,46 +209,51 @@ impl Watches<'_> {
     pub fn subscribe_within<O>(
         &mut self,
         namespace: Option<&str>,
-        selector: &Selector,
-        taker: impl EventHandler<O>,
+        selector: &WatchSelector,
+        event_sink: impl EventHandler<O>,
     ) where
-        O: Watched + Resource<Scope = NamespaceResourceScope>,
+        O: WatchedResource + Resource<Scope = NamespaceResourceScope>,
     {
         let feed = match namespace {
             Some(namespace) => self.within(namespace, selector),
             None => self.in_cluster(selector),
         };
-        self.subscribe(feed, taker);
+        self.subscribe(feed, event_sink);
     }
 
     /// Sends a kind's events in the whole cluster to a handler while the tasks run.
-    pub fn subscribe_everywhere<O: Watched>(
+    pub fn subscribe_everywhere<O: WatchedResource>(
         &mut self,
-        selector: &Selector,
-        taker: impl EventHandler<O>,
+        selector: &WatchSelector,
+        event_sink: impl EventHandler<O>,
     ) {
         let feed = self.in_cluster(selector);
-        self.subscribe(feed, taker);
+        self.subscribe(feed, event_sink);
     }
 
-    fn subscribe<O: Watched>(&mut self, feed: Arc<Feed<O>>, taker: impl EventHandler<O>) {
-        let listener = Listener::new(self.board, &Events::default());
-        self.tasks.spawn(feed.subscribe(taker, listener));
+    fn subscribe<O: WatchedResource>(
+        &mut self,
+        feed: Arc<SharedWatch<O>>,
+        event_sink: impl EventHandler<O>,
+    ) {
+        let listener = WatchListener::new(self.board, &WatchEventCounters::default());
+        self.tasks.spawn(feed.subscribe(event_sink, listener));
     }
 
-    fn within<O>(&self, namespace: &str, selector: &Selector) -> Arc<Feed<O>>
+    fn within<O>(&self, namespace: &str, selector: &WatchSelector) -> Arc<SharedWatch<O>>
     where
-        O: Watched + Resource<Scope = NamespaceResourceScope>,
+        O: WatchedResource + Resource<Scope = NamespaceResourceScope>,
     {
         let path = O::url_path(&(), Some(namespace));
         let client = self.connection.client();
-        let watch = |status_listener| Watch::within(client, namespace, selector, status_listener);
+        let watch =
+            |status_listener| ResourceWatch::within(client, namespace, selector, status_listener);
         self.connection.feed(path, selector, watch)
     }
 
-    fn in_cluster<O: Watched>(&self, selector: &Selector) -> Arc<Feed<O>> {
+    fn in_cluster<O: WatchedResource>(&self, selector: &WatchSelector) -> Arc<SharedWatch<O>> {
         let client = self.connection.client();
-        let watch = |status_listener| Watch::everywhere(client, selector, status_listener);
+        let watch = |status_listener| ResourceWatch::everywhere(client, selector, status_listener);
         let path = O::url_path(&(), None);
         self.connection.feed(path, selector, watch)
     }
@@ -262,12 +267,12 @@ impl Watches<'_> {
 }
 
 /// A resource type that can be watched.
-pub trait Watched:
+pub trait WatchedResource:
     Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static
 {
 }
 
-impl<K> Watched for K where
+impl<K> WatchedResource for K where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static
 {
 }
@@ -310,26 +315,26 @@ impl<K: Cacheable> WatchedObjects<K> {
 /// Handles the watch events of one kind.
 pub trait EventHandler<K>: Send + 'static {
     /// Handles a list or watch event.
-    fn take(&mut self, event: Event<K>);
+    fn handle_event(&mut self, event: Event<K>);
 
     /// Handles an error. The watch is retried after a backoff.
     fn failed(&mut self, error: &watcher::Error);
 }
 
 /// A watch on one kind in one namespace or cluster.
-pub(super) struct Watch<K> {
+pub(super) struct ResourceWatch<K> {
     api: Api<K>,
     path: String,
     config: Config,
     status_listener: Arc<dyn StatusListener>,
 }
 
-impl<K: Watched> Watch<K> {
+impl<K: WatchedResource> ResourceWatch<K> {
     /// Watches one namespace.
     fn within(
         client: &Client,
         namespace: &str,
-        selector: &Selector,
+        selector: &WatchSelector,
         status_listener: Arc<dyn StatusListener>,
     ) -> Self
     where
@@ -342,7 +347,7 @@ impl<K: Watched> Watch<K> {
     /// Watches the whole cluster.
     fn everywhere(
         client: &Client,
-        selector: &Selector,
+        selector: &WatchSelector,
         status_listener: Arc<dyn StatusListener>,
     ) -> Self {
         Self::new(Api::all(client.clone()), None, selector, status_listener)
@@ -351,7 +356,7 @@ impl<K: Watched> Watch<K> {
     fn new(
         api: Api<K>,
         namespace: Option<&str>,
-        selector: &Selector,
+        selector: &WatchSelector,
         status_listener: Arc<dyn StatusListener>,
     ) -> Self {
         Self {
@@ -363,7 +368,7 @@ impl<K: Watched> Watch<K> {
     }
 
     /// Lists all objects, then streams changes forever.
-    pub(super) async fn follow(&self, taker: &mut impl EventHandler<K>) -> Infallible {
+    pub(super) async fn follow(&self, event_sink: &mut impl EventHandler<K>) -> Infallible {
         // Set while relisting after the resource version expired.
         let mut is_relisting = false;
         loop {
@@ -379,7 +384,7 @@ impl<K: Watched> Watch<K> {
                             backoff = DefaultBackoff::default();
                             is_relisting = false;
                         }
-                        taker.take(event);
+                        event_sink.handle_event(event);
                     }
                     // Servers keep a few minutes of history and lose it on restart. Relist without
                     // reporting an error.
@@ -391,7 +396,7 @@ impl<K: Watched> Watch<K> {
                         }
                     }
                     Err(error) => {
-                        taker.failed(&error);
+                        event_sink.failed(&error);
                         self.status_listener
                             .failed(&self.path, self.describe(&error));
                         tokio::time::sleep(backoff.next().unwrap_or_default()).await;
@@ -469,7 +474,7 @@ mod tests {
             ("status.phase=Running", false),
             ("", false),
         ] {
-            let selector = Selector {
+            let selector = WatchSelector {
                 label: String::new(),
                 field: field.to_owned(),
             };

@@ -7,7 +7,7 @@ use engine::{boxed, graph::ComponentError};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::groups::{Group, Groups, read};
+use super::groups::{Groups, RuleGroup, read};
 use crate::blocks::http_client::HttpClient;
 
 /// Request timeout.
@@ -28,14 +28,14 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
 
 /// A client for one ruler.
 #[derive(Debug)]
-pub struct Client {
+pub struct RulerClient {
     pub client: HttpClient,
     /// Base URL of the API.
     pub url: String,
     pub tenant: Option<HeaderValue>,
 }
 
-impl Client {
+impl RulerClient {
     /// Lists all rule groups.
     ///
     /// # Errors
@@ -56,7 +56,11 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the request fails.
-    pub(super) async fn set(&self, namespace: &str, group: &Group) -> Result<(), ComponentError> {
+    pub(super) async fn set(
+        &self,
+        namespace: &str,
+        group: &RuleGroup,
+    ) -> Result<(), ComponentError> {
         // JSON is valid YAML.
         let body = serde_json::to_vec(group).map_err(|error| error.to_string())?;
         let what = format!("failed to write rule group {namespace} {:?}", group.name);

@@ -15,16 +15,18 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     arguments::Arguments,
-    client::Client,
-    desired::{Change, DesiredState, Naming, WrittenGroups},
+    client::RulerClient,
+    desired::{DesiredState, NamespaceScheme, RulerChange, WrittenGroups},
     groups::PrometheusRule,
-    queries::Language,
+    queries::QueryLanguage,
 };
 use crate::{
     blocks::http_client::HttpClient,
     kubernetes::{
-        Access, Connection, Refusal, RejectionReporter,
-        watch::{Events, Objects, Selector, WatchStatus, WatchedObjects, Watches},
+        ApiServerConfig, ApiServerConnection, RejectedResource, RejectionReporter,
+        watch::{
+            Objects, WatchEventCounters, WatchFactory, WatchSelector, WatchStatus, WatchedObjects,
+        },
     },
     meters::counter,
     sharding::Shard,
@@ -40,12 +42,12 @@ const ACTION: &str = "SelectingPrometheusRuleResources";
 const RETRIES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// A backend with a ruler, such as Mimir or Loki.
-pub trait Database: Send + Sync + 'static {
+pub trait RulerBackend: Send + Sync + 'static {
     /// The component's arguments.
     type Arguments: syntax::Arguments + Clone + PartialEq + Send + Sync + 'static;
 
     /// The query language of its rules.
-    const LANGUAGE: Language;
+    const LANGUAGE: QueryLanguage;
 
     /// Names of the counters of all and of failed updates, without the `_total` suffix.
     const COUNTERS: [&'static str; 2];
@@ -54,7 +56,7 @@ pub trait Database: Send + Sync + 'static {
     fn common(arguments: &Self::Arguments) -> &Arguments;
 
     /// The naming scheme of ruler namespaces.
-    fn naming(arguments: &Self::Arguments) -> Naming<'_>;
+    fn naming(arguments: &Self::Arguments) -> NamespaceScheme<'_>;
 
     /// The API path of rule groups.
     fn path(arguments: &Self::Arguments) -> String;
@@ -68,9 +70,9 @@ pub trait Database: Send + Sync + 'static {
 pub struct Exports {}
 
 /// Syncs a cluster's `PrometheusRule` resources to a ruler.
-pub struct Ruler<D: Database> {
+pub struct RulerSyncer<D: RulerBackend> {
     arguments: D::Arguments,
-    client: Client,
+    client: RulerClient,
     written: tokio::sync::Mutex<WrittenGroups>,
     /// The most recent desired state, for debug info.
     last: Mutex<DesiredState>,
@@ -80,13 +82,13 @@ pub struct Ruler<D: Database> {
 }
 
 /// The watched objects.
-struct Watched {
+struct WatchedRules {
     resources: WatchedObjects<PrometheusRule>,
     /// `None` without a namespace selector, because watching namespaces needs an extra permission.
     namespaces: Option<WatchedObjects<Namespace>>,
 }
 
-impl<D: Database> graph::Component for Ruler<D> {
+impl<D: RulerBackend> graph::Component for RulerSyncer<D> {
     type Arguments = D::Arguments;
     type Exports = Exports;
 
@@ -97,7 +99,7 @@ impl<D: Database> graph::Component for Ruler<D> {
         let tenant = tenant.map(|tenant| HeaderValue::from_str(tenant));
         let tenant = tenant.transpose();
         Ok(Self {
-            client: Client {
+            client: RulerClient {
                 client: HttpClient::new(&client)?,
                 url,
                 tenant: tenant
@@ -122,38 +124,38 @@ impl<D: Database> graph::Component for Ruler<D> {
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
         let last = self.last.lock();
-        show(&last.unwrap_or_else(PoisonError::into_inner))
+        describe_rules(&last.unwrap_or_else(PoisonError::into_inner))
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let access = Access::usual();
+        let access = ApiServerConfig::usual();
         // Two writers would revert each other's changes.
         let elsewhere = "another cluster node is syncing the rules";
         Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
     }
 }
 
-impl<D: Database> Ruler<D> {
+impl<D: RulerBackend> RulerSyncer<D> {
     /// Syncs on every change until a watch fails.
-    async fn follow(&self, access: &Access) -> Result<(), ComponentError> {
+    async fn follow(&self, access: &ApiServerConfig) -> Result<(), ComponentError> {
         let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
-        let connection = Connection::to(access).await?;
+        let connection = ApiServerConnection::to(access).await?;
         let refusals = RejectionReporter::new(connection.client(), self.ctx.id());
         let common = D::common(&self.arguments);
-        let mut watches = Watches {
+        let mut watches = WatchFactory {
             connection: &connection,
             board: &board,
             tasks: &mut tasks,
         };
-        let label = |label: String| Selector {
+        let label = |label: String| WatchSelector {
             label,
-            ..Selector::default()
+            ..WatchSelector::default()
         };
-        let events = Events::default();
+        let events = WatchEventCounters::default();
         let resources = label(common.rule_selector.selector()?.to_string());
         let namespaces = label(common.rule_namespace_selector.selector()?.to_string());
-        let watched = Watched {
+        let watched = WatchedRules {
             resources: watches.everywhere(&resources, &events),
             namespaces: (!namespaces.label.is_empty())
                 .then(|| watches.everywhere(&namespaces, &events)),
@@ -181,7 +183,7 @@ impl<D: Database> Ruler<D> {
             );
             let refused = desired.problems.iter().filter_map(|(place, why)| {
                 let resource = resources.get(place)?;
-                Some(Refusal::new(&**resource, ACTION, why))
+                Some(RejectedResource::new(&**resource, ACTION, why))
             });
             refusals.are(refused.collect());
             let synced = self.sync(&desired).await;
@@ -229,14 +231,14 @@ impl<D: Database> Ruler<D> {
         let is_contested = written.is_contested(&changes, &known);
         for change in changes {
             let made = match change {
-                Change::Set(namespace, group) => {
+                RulerChange::Set(namespace, group) => {
                     let made = self.client.set(namespace, group).await;
                     if made.is_ok() {
                         set.push((namespace.to_owned(), group.clone()));
                     }
                     made
                 }
-                Change::Remove(namespace, group) => self.client.remove(namespace, group).await,
+                RulerChange::Remove(namespace, group) => self.client.remove(namespace, group).await,
             };
             failed = failed.or(made.err());
         }
@@ -264,7 +266,7 @@ impl<D: Database> Ruler<D> {
     }
 }
 
-impl Watched {
+impl WatchedRules {
     /// Waits for the initial lists and returns all objects.
     async fn all(&self) -> (Objects<PrometheusRule>, Option<Objects<Namespace>>) {
         let resources = self.resources.objects().await;
@@ -277,7 +279,7 @@ impl Watched {
 }
 
 /// Returns a debug block for each ruler namespace and each invalid resource.
-fn show(desired: &DesiredState) -> Vec<(&'static str, Object)> {
+fn describe_rules(desired: &DesiredState) -> Vec<(&'static str, Object)> {
     let block = |name: &str, member: &str, value: Value| {
         let mut block = Object::default();
         block.insert("name", Value::from(name));

@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::Namespace;
 
 use super::{
     arguments::Arguments,
-    groups::{Group, Groups, PrometheusRule},
-    queries::{Language, Matcher, add_matchers},
+    groups::{Groups, PrometheusRule, RuleGroup},
+    queries::{LabelMatcher, QueryLanguage, add_matchers},
 };
 use crate::kubernetes::{
     labels::{name, namespace, text},
@@ -28,7 +28,7 @@ const CONTESTED_AFTER_LOSSES: u32 = 2;
 
 /// The naming scheme of the ruler namespaces that this component owns.
 #[derive(Clone, Copy, Debug)]
-pub struct Naming<'a> {
+pub struct NamespaceScheme<'a> {
     pub prefix: &'a str,
     pub separator: &'a str,
 }
@@ -47,7 +47,7 @@ pub(super) struct DesiredState {
 #[derive(Debug, Default)]
 pub(super) struct WrittenGroups {
     /// Each group as written and as the ruler returns it. Some rulers reformat expressions.
-    forms: BTreeMap<(String, String), (Group, Group)>,
+    forms: BTreeMap<(String, String), (RuleGroup, RuleGroup)>,
     /// The groups that the ruler listed after they were written.
     there: BTreeSet<(String, String)>,
     /// Consecutive syncs that found some of them missing.
@@ -56,7 +56,7 @@ pub(super) struct WrittenGroups {
 
 impl WrittenGroups {
     /// Records how the ruler returns the groups that were just written.
-    pub(super) fn note(&mut self, groups: Vec<(String, Group)>, known: &Groups) {
+    pub(super) fn note(&mut self, groups: Vec<(String, RuleGroup)>, known: &Groups) {
         for (namespace, group) in groups {
             let mut found = known.get(&namespace).into_iter().flatten();
             let found = found.find(|found| found.name == group.name).cloned();
@@ -72,14 +72,14 @@ impl WrittenGroups {
     }
 
     /// Detects another writer that repeatedly deletes this component's groups.
-    pub(super) fn is_contested(&mut self, changes: &[Change<'_>], known: &Groups) -> bool {
-        let is_lost = |change: &Change<'_>| match change {
-            Change::Set(namespace, group) => {
+    pub(super) fn is_contested(&mut self, changes: &[RulerChange<'_>], known: &Groups) -> bool {
+        let is_lost = |change: &RulerChange<'_>| match change {
+            RulerChange::Set(namespace, group) => {
                 let key = ((*namespace).to_owned(), group.name.clone());
                 let mut known = known.get(*namespace).into_iter().flatten();
                 known.all(|known| known.name != group.name) && self.there.contains(&key)
             }
-            Change::Remove(..) => false,
+            RulerChange::Remove(..) => false,
         };
         self.losses = if changes.iter().any(is_lost) {
             self.losses.saturating_add(1)
@@ -90,7 +90,7 @@ impl WrittenGroups {
     }
 
     /// Whether the ruler still has the group as it was written.
-    fn are(&self, namespace: &str, group: &Group, known: &[Group]) -> bool {
+    fn are(&self, namespace: &str, group: &RuleGroup, known: &[RuleGroup]) -> bool {
         let written = self.forms.get(&(namespace.to_owned(), group.name.clone()));
         written.is_some_and(|(written, found)| written == group && known.contains(found))
     }
@@ -98,12 +98,12 @@ impl WrittenGroups {
 
 /// A change to apply to a ruler.
 #[derive(Debug, PartialEq)]
-pub(super) enum Change<'a> {
-    Set(&'a str, &'a Group),
+pub(super) enum RulerChange<'a> {
+    Set(&'a str, &'a RuleGroup),
     Remove(&'a str, &'a str),
 }
 
-impl Naming<'_> {
+impl NamespaceScheme<'_> {
     fn of(&self, resource: &PrometheusRule) -> String {
         let metadata = &resource.metadata;
         let uid = text(&metadata.uid);
@@ -157,8 +157,8 @@ impl DesiredState {
         resources: &Objects<PrometheusRule>,
         namespaces: Option<&Objects<Namespace>>,
         arguments: &Arguments,
-        naming: Naming<'_>,
-        language: Language,
+        naming: NamespaceScheme<'_>,
+        language: QueryLanguage,
     ) -> Self {
         let mut desired = Self::default();
         for (place, resource) in resources {
@@ -183,8 +183,8 @@ impl DesiredState {
         &'a self,
         known: &'a Groups,
         written: &WrittenGroups,
-        naming: Naming<'_>,
-    ) -> Vec<Change<'a>> {
+        naming: NamespaceScheme<'_>,
+    ) -> Vec<RulerChange<'a>> {
         let none = &Vec::new();
         let mut changes = Vec::new();
         for (namespace, groups) in &self.groups {
@@ -192,19 +192,19 @@ impl DesiredState {
             let missing = groups
                 .iter()
                 .filter(|group| !known.contains(group) && !written.are(namespace, group, known));
-            changes.extend(missing.map(|group| Change::Set(namespace, group)));
+            changes.extend(missing.map(|group| RulerChange::Set(namespace, group)));
         }
         let own = known
             .iter()
             .filter(|(namespace, _)| naming.is_own(namespace) && !self.kept.contains(*namespace));
         for (namespace, known) in own {
             let groups = self.groups.get(namespace);
-            let is_wanted = |known: &&Group| {
+            let is_wanted = |known: &&RuleGroup| {
                 let mut groups = groups.into_iter().flatten();
                 groups.any(|group| group.name == known.name)
             };
             let gone = known.iter().filter(|known| !is_wanted(known));
-            changes.extend(gone.map(|group| Change::Remove(namespace, &group.name)));
+            changes.extend(gone.map(|group| RulerChange::Remove(namespace, &group.name)));
         }
         changes
     }
@@ -213,8 +213,8 @@ impl DesiredState {
 fn groups(
     resource: &PrometheusRule,
     arguments: &Arguments,
-    language: Language,
-) -> Result<Vec<Group>, ComponentError> {
+    language: QueryLanguage,
+) -> Result<Vec<RuleGroup>, ComponentError> {
     let mut groups = resource.groups()?;
     let annotations = resource.metadata.annotations.as_ref();
     let tenants = annotations.and_then(|all| all.get(SOURCE_TENANTS));
@@ -235,7 +235,7 @@ fn groups(
     Ok(groups)
 }
 
-fn matchers(resource: &PrometheusRule, arguments: &Arguments) -> Result<Vec<Matcher>, String> {
+fn matchers(resource: &PrometheusRule, arguments: &Arguments) -> Result<Vec<LabelMatcher>, String> {
     let labels = resource.metadata.labels.as_ref();
     let blocks = arguments.extra_query_matchers.matchers.iter();
     let matchers = blocks.map(|block| {
@@ -248,7 +248,7 @@ fn matchers(resource: &PrometheusRule, arguments: &Arguments) -> Result<Vec<Matc
                     format!("missing label {label:?}, which a matcher's value_from_label refers to")
                 })?,
         };
-        Ok(Matcher {
+        Ok(LabelMatcher {
             name: block.name.clone(),
             operator: block.match_type.clone(),
             value: value.clone(),
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
     use crate::{kubernetes::watch::key, testing::decode};
 
-    const NAMING: Naming<'_> = Naming {
+    const NAMING: NamespaceScheme<'_> = NamespaceScheme {
         prefix: "alloy",
         separator: "/",
     };
@@ -293,7 +293,7 @@ mod tests {
         let shop: Namespace =
             serde_json::from_value(json!({ "metadata": { "name": "shop" } })).unwrap();
         let namespaces = [(key(&shop.metadata), Arc::new(shop))].into_iter();
-        let (arguments, language) = (arguments.unwrap(), Language::PromQl);
+        let (arguments, language) = (arguments.unwrap(), QueryLanguage::PromQl);
         let resources = resources.collect();
         DesiredState::new(
             &resources,
@@ -316,7 +316,7 @@ mod tests {
         assert_eq!(both.problems["shop/bc"], "unclosed brace: x{");
 
         let (mut known, mut written) = (Groups::new(), WrittenGroups::default());
-        let set = [Change::Set(one, group)];
+        let set = [RulerChange::Set(one, group)];
         assert_eq!(both.changes(&known, &written, NAMING), set);
         // A reformatted expression counts as up to date until it is changed in the ruler.
         let in_its_form = |expr: &str| {
@@ -337,7 +337,7 @@ mod tests {
         }
         assert_eq!(
             both.changes(&known, &written, NAMING),
-            [Change::Remove(gone, "g")]
+            [RulerChange::Remove(gone, "g")]
         );
     }
 
@@ -354,7 +354,7 @@ mod tests {
             ("", "/", "/shop/rules", true),
             ("", "/", "alloy/shop/rules", false),
         ] {
-            let naming = Naming { prefix, separator };
+            let naming = NamespaceScheme { prefix, separator };
             let namespace = if namespace.contains("--") {
                 format!("{namespace}--{uid}")
             } else {
@@ -362,7 +362,7 @@ mod tests {
             };
             assert_eq!(naming.is_own(&namespace), expected, "{prefix} {namespace}");
         }
-        let naming = Naming {
+        let naming = NamespaceScheme {
             prefix: "alloy",
             separator: "",
         };
@@ -376,8 +376,10 @@ mod tests {
         let mut undone = |known: &Groups| {
             let changes = all.changes(known, &written, NAMING);
             let set = changes.iter().filter_map(|change| match change {
-                Change::Set(namespace, group) => Some(((*namespace).to_owned(), (*group).clone())),
-                Change::Remove(..) => None,
+                RulerChange::Set(namespace, group) => {
+                    Some(((*namespace).to_owned(), (*group).clone()))
+                }
+                RulerChange::Remove(..) => None,
             });
             let set = set.collect();
             let is_contested = written.is_contested(&changes, known);

@@ -11,7 +11,7 @@ use syntax::{Number, Value, stdlib::parse_yaml_texts};
 use crate::duration;
 
 /// Rule groups by ruler namespace.
-pub(super) type Groups = BTreeMap<String, Vec<Group>>;
+pub(super) type Groups = BTreeMap<String, Vec<RuleGroup>>;
 
 /// A `PrometheusRule` resource. The spec is parsed later, so that one invalid resource does not
 /// fail the whole list.
@@ -54,7 +54,7 @@ impl Resource for PrometheusRule {
 /// A group of rules that are evaluated in order.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
-pub(super) struct Group {
+pub(super) struct RuleGroup {
     pub(super) name: String,
     #[serde(deserialize_with = "time", skip_serializing_if = "String::is_empty")]
     interval: String,
@@ -67,13 +67,13 @@ pub(super) struct Group {
     /// The tenants that a federated rule group queries.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) source_tenants: Vec<String>,
-    pub(super) rules: Vec<Rule>,
+    pub(super) rules: Vec<RuleDefinition>,
 }
 
 /// An alerting or recording rule.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
-pub(super) struct Rule {
+pub(super) struct RuleDefinition {
     #[serde(skip_serializing_if = "String::is_empty")]
     record: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -99,13 +99,13 @@ impl PrometheusRule {
     ///
     /// # Errors
     /// Fails on the first group that a ruler would reject.
-    pub(super) fn groups(&self) -> Result<Vec<Group>, ComponentError> {
+    pub(super) fn groups(&self) -> Result<Vec<RuleGroup>, ComponentError> {
         #[derive(Deserialize)]
-        struct Spec {
+        struct PrometheusRuleSpec {
             #[serde(default)]
-            groups: Vec<Group>,
+            groups: Vec<RuleGroup>,
         }
-        let spec = crate::kubernetes::spec::read::<Spec>(&self.spec)?;
+        let spec = crate::kubernetes::spec::read::<PrometheusRuleSpec>(&self.spec)?;
         for (at, group) in spec.groups.iter().enumerate() {
             let wrong = |why: String| Err(format!("groups[{at}] {why}").into());
             if group.name.is_empty() {
@@ -205,7 +205,7 @@ mod tests {
 
     use super::*;
 
-    fn groups(spec: serde_json::Value) -> Result<Vec<Group>, String> {
+    fn groups(spec: serde_json::Value) -> Result<Vec<RuleGroup>, String> {
         let resource = json!({ "metadata": { "name": "a" }, "spec": spec });
         serde_json::from_value::<PrometheusRule>(resource)
             .unwrap()

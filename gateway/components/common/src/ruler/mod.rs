@@ -9,8 +9,8 @@ mod groups;
 mod queries;
 
 pub use arguments::{Arguments, check};
-pub use client::Client;
-pub use component::{Database, Ruler};
-pub use desired::Naming;
+pub use client::RulerClient;
+pub use component::{RulerBackend, RulerSyncer};
+pub use desired::NamespaceScheme;
 pub use groups::json;
-pub use queries::Language;
+pub use queries::QueryLanguage;

@@ -3,7 +3,7 @@
 
 /// A label matcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Matcher {
+pub(super) struct LabelMatcher {
     pub(super) name: String,
     /// `=`, `!=`, `=~` or `!~`.
     pub(super) operator: String,
@@ -12,7 +12,7 @@ pub(super) struct Matcher {
 
 /// A query language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Language {
+pub enum QueryLanguage {
     /// Braces always delimit a selector.
     LogQl,
     /// A bare metric name is also a selector.
@@ -52,8 +52,8 @@ const GROUPINGS: [&str; 6] = [
 /// Fails on an unclosed quote, brace, bracket or parenthesis.
 pub(super) fn add_matchers(
     query: &str,
-    matchers: &[Matcher],
-    language: Language,
+    matchers: &[LabelMatcher],
+    language: QueryLanguage,
 ) -> Result<String, String> {
     let mut made = String::with_capacity(query.len());
     let mut rest = query;
@@ -78,7 +78,7 @@ pub(super) fn add_matchers(
                 made.push_str(word);
                 let lower = word.to_ascii_lowercase();
                 groups = GROUPINGS.contains(&lower.as_str());
-                if language == Language::PromQl && is_metric(&lower, behind) {
+                if language == QueryLanguage::PromQl && is_metric(&lower, behind) {
                     made.push_str(&selector("", matchers)?);
                 }
                 rest = behind;
@@ -139,7 +139,7 @@ fn braces_end(text: &str) -> Result<usize, String> {
 }
 
 /// Builds a selector from the existing matchers in `inside` and the added ones.
-fn selector(inside: &str, matchers: &[Matcher]) -> Result<String, String> {
+fn selector(inside: &str, matchers: &[LabelMatcher]) -> Result<String, String> {
     let mut conditions = Vec::new();
     let mut rest = inside;
     loop {
@@ -184,8 +184,8 @@ fn condition_end(text: &str) -> Result<usize, String> {
 mod tests {
     use super::*;
 
-    fn with(query: &str, language: Language) -> Result<String, String> {
-        let matcher = Matcher {
+    fn with(query: &str, language: QueryLanguage) -> Result<String, String> {
+        let matcher = LabelMatcher {
             name: "c".to_owned(),
             operator: "=~".to_owned(),
             value: "a\"|b".to_owned(),
@@ -220,10 +220,10 @@ mod tests {
             ("a:b:c # d\n+ time()", "a:b:c{+} # d\n+ time()"),
             ("a @ end() + b @ 160e1", "a{+} @ end() + b{+} @ 160e1"),
         ] {
-            assert_eq!(with(query, Language::PromQl).unwrap(), expected);
+            assert_eq!(with(query, QueryLanguage::PromQl).unwrap(), expected);
         }
         for query in ["a{", "a{b=\"", "a[5m", "sum by (a"] {
-            with(query, Language::PromQl).unwrap_err();
+            with(query, QueryLanguage::PromQl).unwrap_err();
         }
     }
 
@@ -236,7 +236,7 @@ mod tests {
             ),
             ("count_over_time({c=\"1\"}[5m])", "count_over_time({+}[5m])"),
         ] {
-            assert_eq!(with(query, Language::LogQl).unwrap(), expected);
+            assert_eq!(with(query, QueryLanguage::LogQl).unwrap(), expected);
         }
     }
 }

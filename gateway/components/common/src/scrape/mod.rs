@@ -1,6 +1,6 @@
 //! Code shared by the components that scrape targets periodically.
 
-pub mod outlet;
+pub mod output;
 pub mod schedule;
 pub mod status;
 pub mod target;

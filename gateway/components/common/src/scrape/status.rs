@@ -86,7 +86,7 @@ impl Statuses {
     }
 
     /// A `target` block for each target.
-    pub fn show(&self, job: &str) -> Vec<(&'static str, Object)> {
+    pub fn debug_info(&self, job: &str) -> Vec<(&'static str, Object)> {
         let known = self.lock();
         let shown = known.targets.iter();
         let shown = shown.map(|target| {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use engine::net::client::{Answer, Client};
+use engine::net::client::{BackendResponse, Client};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::Full;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -16,8 +16,8 @@ use tokio::{process::Command, time::timeout};
 
 use super::{
     endpoint,
-    signature::Scope,
-    source::{self, ContainerToken, Role, Source, Variable},
+    signature::CredentialScope,
+    source::{self, AssumedRole, ContainerToken, CredentialSource, Variable},
 };
 use crate::blocks::http_client::HttpClientArguments;
 
@@ -37,7 +37,7 @@ const MACHINE_TOKEN_TTL: HeaderName =
 
 /// AWS credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Keys {
+pub(super) struct AwsCredentials {
     pub(super) access_key: String,
     pub(super) secret_key: Secret,
     pub(super) session_token: Option<Secret>,
@@ -45,7 +45,7 @@ pub(super) struct Keys {
     pub(super) until: Option<SystemTime>,
 }
 
-impl Keys {
+impl AwsCredentials {
     /// Creates static credentials.
     pub(super) fn lasting(access_key: &str, secret_key: Secret) -> Self {
         Self {
@@ -149,13 +149,13 @@ impl CredentialFetcher {
     ///
     /// # Errors
     /// Fails if the source provides none.
-    pub(super) async fn fetch(&self, source: &Source) -> Result<Keys, String> {
+    pub(super) async fn fetch(&self, source: &CredentialSource) -> Result<AwsCredentials, String> {
         match source {
-            Source::Known(keys) => Ok(keys.clone()),
-            Source::Program(command) => run(command).await,
-            Source::Pod(url, proof) => self.pod(url, proof.as_ref()).await,
-            Source::Machine(url) => self.machine(url).await,
-            Source::Identity { role, token_file } => {
+            CredentialSource::Known(keys) => Ok(keys.clone()),
+            CredentialSource::Program(command) => run(command).await,
+            CredentialSource::Pod(url, proof) => self.pod(url, proof.as_ref()).await,
+            CredentialSource::Machine(url) => self.machine(url).await,
+            CredentialSource::Identity { role, token_file } => {
                 let token = read(token_file).await?;
                 let action = [
                     ("Action", "AssumeRoleWithWebIdentity"),
@@ -163,7 +163,7 @@ impl CredentialFetcher {
                 ];
                 self.role(role, &action, None).await
             }
-            Source::Assumed { role, with } => {
+            CredentialSource::Assumed { role, with } => {
                 let keys = Box::pin(self.fetch(with)).await?;
                 self.role(role, &[("Action", "AssumeRole")], Some(&keys))
                     .await
@@ -174,10 +174,10 @@ impl CredentialFetcher {
     /// Assumes a role, signing the request if `keys` are given.
     async fn role(
         &self,
-        role: &Role,
+        role: &AssumedRole,
         action: &[(&str, &str)],
-        keys: Option<&Keys>,
-    ) -> Result<Keys, String> {
+        keys: Option<&AwsCredentials>,
+    ) -> Result<AwsCredentials, String> {
         let mut fields = vec![
             ("Version", "2011-06-15"),
             ("RoleArn", &*role.arn),
@@ -197,7 +197,7 @@ impl CredentialFetcher {
         let mut headers = match keys {
             None => HeaderMap::new(),
             Some(keys) => {
-                let scope = Scope {
+                let scope = CredentialScope {
                     region: self.region.clone(),
                     service: "sts".to_owned(),
                 };
@@ -209,7 +209,7 @@ impl CredentialFetcher {
         let request = (Method::POST, &url, headers, Bytes::from(body));
         let answer = send(&self.client, request, ROLE_TIMEOUT).await?;
         let text = String::from_utf8_lossy(&answer.body);
-        let keys = Keys::of_xml(&text).filter(|_| answer.status.is_success());
+        let keys = AwsCredentials::of_xml(&text).filter(|_| answer.status.is_success());
         keys.ok_or_else(|| {
             let why = between(&text, "Message").map(|why| format!(": {why}"));
             let why = why.unwrap_or_default();
@@ -220,7 +220,11 @@ impl CredentialFetcher {
         })
     }
 
-    async fn pod(&self, url: &Uri, proof: Option<&ContainerToken>) -> Result<Keys, String> {
+    async fn pod(
+        &self,
+        url: &Uri,
+        proof: Option<&ContainerToken>,
+    ) -> Result<AwsCredentials, String> {
         let mut headers = HeaderMap::new();
         let proof = match proof {
             None => None,
@@ -239,7 +243,7 @@ impl CredentialFetcher {
         keys_in(url, &answer)
     }
 
-    async fn machine(&self, base: &Uri) -> Result<Keys, String> {
+    async fn machine(&self, base: &Uri) -> Result<AwsCredentials, String> {
         let token = self.machine_token(base).await?;
         let roles = "/latest/meta-data/iam/security-credentials/";
         let url = below(base, roles)?;
@@ -289,7 +293,12 @@ impl CredentialFetcher {
             .collect())
     }
 
-    async fn local(&self, method: Method, url: &Uri, headers: HeaderMap) -> Result<Answer, String> {
+    async fn local(
+        &self,
+        method: Method,
+        url: &Uri,
+        headers: HeaderMap,
+    ) -> Result<BackendResponse, String> {
         send(
             &self.local,
             (method, url, headers, Bytes::new()),
@@ -305,9 +314,11 @@ fn below(base: &Uri, path: &str) -> Result<Uri, String> {
     url.map_err(|_| format!("{base} is not a valid URL"))
 }
 
-fn keys_in(url: &Uri, answer: &Answer) -> Result<Keys, String> {
+fn keys_in(url: &Uri, answer: &BackendResponse) -> Result<AwsCredentials, String> {
     match answer.status {
-        StatusCode::OK => Keys::of_json(&answer.body).map_err(|why| format!("{url}: {why}")),
+        StatusCode::OK => {
+            AwsCredentials::of_json(&answer.body).map_err(|why| format!("{url}: {why}"))
+        }
         status => Err(format!("{url} returned {status}")),
     }
 }
@@ -316,7 +327,7 @@ async fn send(
     client: &Result<Client, String>,
     (method, url, headers, body): (Method, &Uri, HeaderMap, Bytes),
     limit: Duration,
-) -> Result<Answer, String> {
+) -> Result<BackendResponse, String> {
     let client = client.as_ref().map_err(Clone::clone)?;
     let mut request = Request::new(Full::new(body));
     *request.method_mut() = method;
@@ -333,7 +344,7 @@ async fn read(path: &Path) -> Result<Secret, String> {
 }
 
 /// Runs a profile's `credential_process`.
-async fn run(command: &str) -> Result<Keys, String> {
+async fn run(command: &str) -> Result<AwsCredentials, String> {
     let failed = |why: String| format!("credential_process: {why}");
     let mut program = Command::new("sh");
     program
@@ -346,5 +357,5 @@ async fn run(command: &str) -> Result<Keys, String> {
     if !output.status.success() {
         return Err(failed(format!("failed with {}", output.status)));
     }
-    Keys::of_json(&output.stdout).map_err(failed)
+    AwsCredentials::of_json(&output.stdout).map_err(failed)
 }

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Uri, header, uri::Authority};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest, Sha256};
 
-use super::keys::Keys;
+use super::keys::AwsCredentials;
 use crate::hmac::hmac;
 
 /// The request time header.
@@ -38,18 +38,18 @@ const PRESIGNED_SECONDS: u32 = 900;
 
 /// The credential scope of a signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Scope {
+pub struct CredentialScope {
     /// The region of the service.
     pub region: String,
     /// The service's signing name.
     pub service: String,
 }
 
-impl Scope {
+impl CredentialScope {
     /// Returns the headers that sign a request at `now`.
     pub(super) fn sign(
         &self,
-        keys: &Keys,
+        keys: &AwsCredentials,
         (method, url, body): (&str, &Uri, &[u8]),
         now: SystemTime,
     ) -> Result<HeaderMap, String> {
@@ -98,7 +98,7 @@ impl Scope {
     }
 
     /// Returns a presigned URL that is valid for 15 minutes.
-    pub(super) fn presign(&self, keys: &Keys, url: &Uri, now: SystemTime) -> String {
+    pub(super) fn presign(&self, keys: &AwsCredentials, url: &Uri, now: SystemTime) -> String {
         let time = humantime::format_rfc3339_seconds(now).to_string();
         let time = time.replace(['-', ':'], "");
         let encode = |text: &str| utf8_percent_encode(text, QUERY).to_string();
@@ -131,7 +131,7 @@ impl Scope {
     }
 
     /// Signs a canonical request.
-    fn signature(&self, keys: &Keys, time: &str, request: &str) -> String {
+    fn signature(&self, keys: &AwsCredentials, time: &str, request: &str) -> String {
         let day = &time[..8];
         let text = format!(
             "AWS4-HMAC-SHA256\n{time}\n{}\n{}",
@@ -146,7 +146,7 @@ impl Scope {
     }
 }
 
-fn headers(keys: &Keys, time: &str, authorization: &str) -> Result<HeaderMap, String> {
+fn headers(keys: &AwsCredentials, time: &str, authorization: &str) -> Result<HeaderMap, String> {
     let value = |text: &str| {
         let value = HeaderValue::from_str(text);
         let mut value =
@@ -195,8 +195,8 @@ mod tests {
     /// 2015-08-30 12:36:00, the time in AWS's examples.
     const MOMENT: Duration = Duration::from_secs(1_440_938_160);
 
-    fn keys() -> Keys {
-        Keys {
+    fn keys() -> AwsCredentials {
+        AwsCredentials {
             access_key: "AKIDEXAMPLE".to_owned(),
             secret_key: Secret::new("wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY"),
             session_token: None,
@@ -204,8 +204,8 @@ mod tests {
         }
     }
 
-    fn scope() -> Scope {
-        Scope {
+    fn scope() -> CredentialScope {
+        CredentialScope {
             region: "us-east-1".to_owned(),
             service: "service".to_owned(),
         }
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn presigns_urls() {
-        let scope = Scope {
+        let scope = CredentialScope {
             service: "kafka-cluster".to_owned(),
             ..scope()
         };
@@ -264,12 +264,12 @@ mod tests {
 
     #[test]
     fn s3_signature_matches_aws_example() {
-        let keys = Keys {
+        let keys = AwsCredentials {
             access_key: "AKIAIOSFODNN7EXAMPLE".to_owned(),
             secret_key: Secret::new("wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"),
             ..keys()
         };
-        let scope = Scope {
+        let scope = CredentialScope {
             service: "s3".to_owned(),
             ..scope()
         };
@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn session_token_is_signed_and_sent() {
-        let keys = Keys {
+        let keys = AwsCredentials {
             session_token: Some(Secret::new("token")),
             ..keys()
         };

@@ -7,7 +7,7 @@ use syntax::Secret;
 
 use super::{
     Sigv4,
-    keys::Keys,
+    keys::AwsCredentials,
     profile::{AwsProfiles, Profile},
 };
 
@@ -28,9 +28,9 @@ pub(super) type Variable<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// A source of credentials.
 #[derive(Clone, Debug)]
-pub(super) enum Source {
+pub(super) enum CredentialSource {
     /// Static credentials.
-    Known(Keys),
+    Known(AwsCredentials),
     /// A `credential_process` command.
     Program(String),
     /// The container credentials endpoint of ECS or EKS.
@@ -38,9 +38,12 @@ pub(super) enum Source {
     /// The EC2 instance metadata service.
     Machine(Uri),
     /// A role assumed with a web identity token file, as on EKS.
-    Identity { role: Role, token_file: PathBuf },
+    Identity {
+        role: AssumedRole,
+        token_file: PathBuf,
+    },
     /// A role assumed with other credentials.
-    Assumed { role: Role, with: Box<Self> },
+    Assumed { role: AssumedRole, with: Box<Self> },
 }
 
 /// The authorization token for the container credentials endpoint.
@@ -52,14 +55,14 @@ pub(super) enum ContainerToken {
 
 /// An IAM role to assume.
 #[derive(Clone, Debug)]
-pub(super) struct Role {
+pub(super) struct AssumedRole {
     pub(super) arn: String,
     pub(super) external_id: String,
     /// The role session name, which appears in CloudTrail.
     pub(super) session: String,
 }
 
-impl Role {
+impl AssumedRole {
     fn new(arn: &str, external_id: &str, session: Option<String>) -> Self {
         Self {
             arn: arn.to_owned(),
@@ -73,7 +76,10 @@ impl Role {
 ///
 /// # Errors
 /// Fails if the settings are incomplete or invalid.
-pub(super) fn find(block: &Sigv4, variable: Variable<'_>) -> Result<(Source, String), String> {
+pub(super) fn find(
+    block: &Sigv4,
+    variable: Variable<'_>,
+) -> Result<(CredentialSource, String), String> {
     let chain = CredentialChain {
         profiles: AwsProfiles::read(variable),
         variable,
@@ -98,7 +104,9 @@ pub(super) fn find(block: &Sigv4, variable: Variable<'_>) -> Result<(Source, Str
         .or_else(|| variable("AWS_DEFAULT_REGION"))
         .or_else(|| profile.get("region").cloned());
     let found = match block.own_secret() {
-        Some(secret) => Source::Known(Keys::lasting(&block.access_key, secret.clone())),
+        Some(secret) => {
+            CredentialSource::Known(AwsCredentials::lasting(&block.access_key, secret.clone()))
+        }
         None if !block.profile.is_empty() => chain.of_profile(profile, 0)?,
         None => match chain.of_environment()? {
             Some(found) => found,
@@ -110,9 +118,9 @@ pub(super) fn find(block: &Sigv4, variable: Variable<'_>) -> Result<(Source, Str
         return Ok((found, region));
     }
     let session = variable("AWS_ROLE_SESSION_NAME");
-    let role = Role::new(&block.role_arn, &block.external_id, session);
+    let role = AssumedRole::new(&block.role_arn, &block.external_id, session);
     let with = Box::new(found);
-    Ok((Source::Assumed { role, with }, region))
+    Ok((CredentialSource::Assumed { role, with }, region))
 }
 
 struct CredentialChain<'a> {
@@ -121,16 +129,16 @@ struct CredentialChain<'a> {
 }
 
 impl CredentialChain<'_> {
-    fn of_environment(&self) -> Result<Option<Source>, String> {
+    fn of_environment(&self) -> Result<Option<CredentialSource>, String> {
         let variable = self.variable;
         let (name, secret) = (
             variable("AWS_ACCESS_KEY_ID"),
             variable("AWS_SECRET_ACCESS_KEY"),
         );
         if let (Some(name), Some(secret)) = (name, secret) {
-            return Ok(Some(Source::Known(Keys {
+            return Ok(Some(CredentialSource::Known(AwsCredentials {
                 session_token: variable("AWS_SESSION_TOKEN").map(Secret::new),
-                ..Keys::lasting(&name, Secret::new(secret))
+                ..AwsCredentials::lasting(&name, Secret::new(secret))
             })));
         }
         let Some(token_file) = variable("AWS_WEB_IDENTITY_TOKEN_FILE") else {
@@ -138,24 +146,25 @@ impl CredentialChain<'_> {
         };
         let arn = variable("AWS_ROLE_ARN");
         let arn = arn.ok_or("AWS_WEB_IDENTITY_TOKEN_FILE is set, but AWS_ROLE_ARN is not")?;
-        Ok(Some(Source::Identity {
-            role: Role::new(&arn, "", variable("AWS_ROLE_SESSION_NAME")),
+        Ok(Some(CredentialSource::Identity {
+            role: AssumedRole::new(&arn, "", variable("AWS_ROLE_SESSION_NAME")),
             token_file: token_file.into(),
         }))
     }
 
     /// Returns a profile's source, falling back to container and instance credentials.
-    fn of_profile(&self, profile: &Profile, depth: usize) -> Result<Source, String> {
+    fn of_profile(&self, profile: &Profile, depth: usize) -> Result<CredentialSource, String> {
         let get = |key: &str| profile.get(key).filter(|value| !value.is_empty());
         let text = |key: &str| get(key).cloned().unwrap_or_default();
-        let role = get("role_arn")
-            .map(|arn| Role::new(arn, &text("external_id"), get("role_session_name").cloned()));
+        let role = get("role_arn").map(|arn| {
+            AssumedRole::new(arn, &text("external_id"), get("role_session_name").cloned())
+        });
         let own = || {
-            let keys = Keys::lasting(
+            let keys = AwsCredentials::lasting(
                 get("aws_access_key_id")?,
                 get("aws_secret_access_key")?.as_str().into(),
             );
-            Some(Source::Known(Keys {
+            Some(CredentialSource::Known(AwsCredentials {
                 session_token: get("aws_session_token").map(|token| token.as_str().into()),
                 ..keys
             }))
@@ -196,10 +205,10 @@ impl CredentialChain<'_> {
                 (Some(own), _, _) => own,
                 (None, Some(file), Some(role)) => {
                     let token_file = file.into();
-                    return Ok(Source::Identity { role, token_file });
+                    return Ok(CredentialSource::Identity { role, token_file });
                 }
                 _ => match get("credential_process") {
-                    Some(command) => Source::Program(command.clone()),
+                    Some(command) => CredentialSource::Program(command.clone()),
                     None if get("sso_session").or(get("sso_start_url")).is_some() => {
                         return Err("SSO profiles require an interactive login; set \
                                  credential_process in the profile instead (aws configure \
@@ -214,7 +223,7 @@ impl CredentialChain<'_> {
             },
         };
         Ok(match role {
-            Some(role) => Source::Assumed {
+            Some(role) => CredentialSource::Assumed {
                 role,
                 with: Box::new(with),
             },
@@ -222,7 +231,7 @@ impl CredentialChain<'_> {
         })
     }
 
-    fn of_pod(&self) -> Result<Option<Source>, String> {
+    fn of_pod(&self) -> Result<Option<CredentialSource>, String> {
         let variable = self.variable;
         let (text, is_full) = match (
             variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"),
@@ -255,16 +264,16 @@ impl CredentialChain<'_> {
                     variable("AWS_CONTAINER_AUTHORIZATION_TOKEN")?.into(),
                 ))
             });
-        Ok(Some(Source::Pod(url, proof)))
+        Ok(Some(CredentialSource::Pod(url, proof)))
     }
 
-    fn of_machine(&self) -> Result<Source, String> {
+    fn of_machine(&self) -> Result<CredentialSource, String> {
         let place = machine(self.variable)?;
         let place = place.ok_or(
             "set access_key and secret_key, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in \
              the environment; instance metadata is disabled by AWS_EC2_METADATA_DISABLED",
         )?;
-        Ok(Source::Machine(place))
+        Ok(CredentialSource::Machine(place))
     }
 }
 

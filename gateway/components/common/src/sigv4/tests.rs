@@ -137,7 +137,7 @@ async fn resolves_credentials_like_the_aws_sdks() {
             .chain(variables)
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
-        Signer::with(&block, move |name| all.get(name).cloned())
+        Sigv4Signer::with(&block, move |name| all.get(name).cloned())
     };
     let profile = |name: &str| {
         let name = name.to_owned();
@@ -200,7 +200,7 @@ async fn resolves_credentials_like_the_aws_sdks() {
     let somewhere = |name: &str, value: &str| {
         let own = (name.to_owned(), value.to_owned());
         let server = server.clone();
-        Signer::anywhere(&block(|_| {}), move |name| match name {
+        Sigv4Signer::anywhere(&block(|_| {}), move |name| match name {
             "AWS_EC2_METADATA_SERVICE_ENDPOINT" => Some(server.clone()),
             name => (name == own.0).then(|| own.1.clone()),
         })
@@ -213,6 +213,6 @@ async fn resolves_credentials_like_the_aws_sdks() {
         assert_eq!(signer.find_region().await.as_deref(), Ok(region));
     }
 
-    let nowhere = Signer::with(&block(|_| {}), |_| None).unwrap_err();
+    let nowhere = Sigv4Signer::with(&block(|_| {}), |_| None).unwrap_err();
     assert!(nowhere.contains("set region"), "{nowhere}");
 }

@@ -12,7 +12,7 @@ use std::cmp::Ordering;
 
 use syntax::go;
 
-use super::value::Datum;
+use super::value::TemplateValue;
 
 /// A template function.
 #[derive(Clone, Copy, Debug)]
@@ -24,8 +24,8 @@ impl PartialEq for TemplateFunction {
     }
 }
 
-type Args<'d> = &'d [Datum];
-type CallResult = Result<Datum, String>;
+type Args<'d> = &'d [TemplateValue];
+type CallResult = Result<TemplateValue, String>;
 
 /// Name, minimum and maximum argument count, and implementation.
 type FunctionEntry = (&'static str, usize, usize, fn(Args<'_>) -> CallResult);
@@ -110,7 +110,7 @@ impl TemplateFunction {
 }
 
 fn text(text: impl Into<String>) -> CallResult {
-    Ok(Datum::Text(text.into()))
+    Ok(TemplateValue::Text(text.into()))
 }
 
 /// Applies a string transformation to the first argument.
@@ -128,29 +128,29 @@ fn check_size(bytes: usize) -> Result<(), String> {
 }
 
 /// Converts to a count, clamping negative values to 0.
-fn count(datum: &Datum) -> Result<usize, String> {
+fn count(datum: &TemplateValue) -> Result<usize, String> {
     datum.int().map(|count| usize::try_from(count).unwrap_or(0))
 }
 
 fn compare(args: Args<'_>, wanted: fn(Ordering) -> bool) -> CallResult {
     let order = args[0].compare(&args[1])?;
-    Ok(Datum::Bool(wanted(order)))
+    Ok(TemplateValue::Bool(wanted(order)))
 }
 
 fn equal(args: Args<'_>) -> CallResult {
     let one = &args[0];
     for other in &args[1..] {
-        let is_nothing = |value: &Datum| matches!(value, Datum::Missing);
+        let is_nothing = |value: &TemplateValue| matches!(value, TemplateValue::Missing);
         let is_same = if is_nothing(one) || is_nothing(other) {
             one == other
         } else {
             one.compare(other)?.is_eq()
         };
         if is_same {
-            return Ok(Datum::Bool(true));
+            return Ok(TemplateValue::Bool(true));
         }
     }
-    Ok(Datum::Bool(false))
+    Ok(TemplateValue::Bool(false))
 }
 
 fn index(args: Args<'_>) -> CallResult {
@@ -159,13 +159,15 @@ fn index(args: Args<'_>) -> CallResult {
         let out = || format!("index out of range: {place}");
         let at = || usize::try_from(place.int()?).map_err(|_| out());
         value = match &value {
-            Datum::Map(members) => members.get(place.text()?).unwrap_or(Datum::Missing),
-            Datum::List(_) => value.items()?.get(at()?).cloned().ok_or_else(out)?,
-            Datum::Text(text) => {
-                let byte = text.as_bytes().get(at()?).copied();
-                Datum::Int(byte.ok_or_else(out)?.into())
+            TemplateValue::Map(members) => {
+                members.get(place.text()?).unwrap_or(TemplateValue::Missing)
             }
-            Datum::Missing => return Err("index of untyped nil".to_owned()),
+            TemplateValue::List(_) => value.items()?.get(at()?).cloned().ok_or_else(out)?,
+            TemplateValue::Text(text) => {
+                let byte = text.as_bytes().get(at()?).copied();
+                TemplateValue::Int(byte.ok_or_else(out)?.into())
+            }
+            TemplateValue::Missing => return Err("index of untyped nil".to_owned()),
             other => return Err(format!("can't index item of type {}", other.type_name())),
         };
     }
@@ -174,21 +176,23 @@ fn index(args: Args<'_>) -> CallResult {
 
 fn length(args: Args<'_>) -> CallResult {
     let length = match &args[0] {
-        Datum::Text(text) => text.len(),
-        Datum::Map(members) => members.len(),
+        TemplateValue::Text(text) => text.len(),
+        TemplateValue::Map(members) => members.len(),
         other => match other.items() {
             Ok(items) => items.len(),
             Err(_) => return Err(format!("len of type {}", other.type_name())),
         },
     };
-    Ok(Datum::Int(i64::try_from(length).unwrap_or(i64::MAX)))
+    Ok(TemplateValue::Int(
+        i64::try_from(length).unwrap_or(i64::MAX),
+    ))
 }
 
 /// Concatenates values like `fmt.Sprint`, with a space between two non-strings.
 fn print(args: Args<'_>) -> String {
     let mut out = String::new();
     for (at, value) in args.iter().enumerate() {
-        let is_text = |value: &Datum| matches!(value, Datum::Text(_));
+        let is_text = |value: &TemplateValue| matches!(value, TemplateValue::Text(_));
         if at > 0 && !is_text(value) && !is_text(&args[at - 1]) {
             out.push(' ');
         }
@@ -198,12 +202,12 @@ fn print(args: Args<'_>) -> String {
 }
 
 fn println(args: Args<'_>) -> CallResult {
-    let shown: Vec<String> = args.iter().map(Datum::shown).collect();
+    let shown: Vec<String> = args.iter().map(TemplateValue::shown).collect();
     text(shown.join(" ") + "\n")
 }
 
 fn printf(args: Args<'_>) -> CallResult {
-    let arguments = args[1..].iter().map(Datum::argument).collect();
+    let arguments = args[1..].iter().map(TemplateValue::argument).collect();
     text(go::sprintf(args[0].text()?, arguments, RESULT_BYTES_MAX)?)
 }
 
@@ -254,9 +258,9 @@ fn javascript(from: &str) -> String {
 const BUILT_IN: &[FunctionEntry] = &[
     ("and", 1, ANY, |args| Ok(args[args.len() - 1].clone())),
     ("or", 1, ANY, |args| Ok(args[args.len() - 1].clone())),
-    ("not", 1, 1, |args| Ok(Datum::Bool(!args[0].is_true()))),
+    ("not", 1, 1, |args| Ok(TemplateValue::Bool(!args[0].is_true()))),
     ("eq", 2, ANY, equal),
-    ("ne", 2, 2, |args| equal(args).map(|same| Datum::Bool(!same.is_true()))),
+    ("ne", 2, 2, |args| equal(args).map(|same| TemplateValue::Bool(!same.is_true()))),
     ("lt", 2, 2, |args| compare(args, Ordering::is_lt)),
     ("le", 2, 2, |args| compare(args, Ordering::is_le)),
     ("gt", 2, 2, |args| compare(args, Ordering::is_gt)),

@@ -179,7 +179,7 @@ fn quoted(text: &str, quote: char) -> Result<(ActionToken, &str), String> {
         ends.then_some(at)
     });
     let end = end.ok_or("a quote is not closed")?;
-    let mut reader = crate::labels::Reader::new(&text[..=end]);
+    let mut reader = crate::labels::LabelTokenizer::new(&text[..=end]);
     let inner = reader.quoted()?.unwrap_or_default();
     let token = match (quote, inner.chars().next()) {
         ('\'', Some(letter)) => ActionToken::Int(i64::from(u32::from(letter))),

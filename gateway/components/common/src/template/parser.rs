@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::{
     functions::{TemplateFunction, function},
     lexer::{ActionToken, TemplateSegment, pieces},
-    value::Datum,
+    value::TemplateValue,
 };
 
 /// Maximum nesting depth of blocks.
@@ -31,7 +31,7 @@ pub(super) enum TemplateNode {
 
 /// A template and the named templates it defines.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Tree {
+pub(super) struct TemplateTree {
     pub(super) nodes: Vec<TemplateNode>,
     pub(super) named: HashMap<String, Vec<TemplateNode>>,
 }
@@ -62,13 +62,13 @@ pub(super) enum Literal {
 }
 
 impl Literal {
-    pub(super) fn datum(&self) -> Datum {
+    pub(super) fn datum(&self) -> TemplateValue {
         match self {
-            Self::Nil => Datum::Missing,
-            Self::Bool(is_true) => Datum::Bool(*is_true),
-            Self::Int(number) => Datum::Int(*number),
-            Self::Float(number) => Datum::Float(*number),
-            Self::Text(text) => Datum::Text(text.clone()),
+            Self::Nil => TemplateValue::Missing,
+            Self::Bool(is_true) => TemplateValue::Bool(*is_true),
+            Self::Int(number) => TemplateValue::Int(*number),
+            Self::Float(number) => TemplateValue::Float(*number),
+            Self::Text(text) => TemplateValue::Text(text.clone()),
         }
     }
 }
@@ -91,7 +91,7 @@ pub(super) enum Operand {
 ///
 /// # Errors
 /// Fails on a syntax error.
-pub(super) fn parse(text: &str) -> Result<Tree, String> {
+pub(super) fn parse(text: &str) -> Result<TemplateTree, String> {
     let mut parser = TemplateParser {
         pieces: pieces(text)?.into_iter(),
         variables: vec![String::new()],
@@ -101,7 +101,7 @@ pub(super) fn parse(text: &str) -> Result<Tree, String> {
     let (nodes, end) = parser.nodes()?;
     let named = parser.named;
     match end {
-        ListTerminator::Text => Ok(Tree { nodes, named }),
+        ListTerminator::Text => Ok(TemplateTree { nodes, named }),
         ListTerminator::Block | ListTerminator::Else(_) => {
             Err("unexpected {{end}} or {{else}}".to_owned())
         }
@@ -149,7 +149,7 @@ impl TokenCursor {
         self.tokens.next()
     }
 
-    fn take(&mut self, sign: &'static str) -> bool {
+    fn consume(&mut self, sign: &'static str) -> bool {
         self.skip_spaces();
         self.tokens.next_if_eq(&ActionToken::Sign(sign)).is_some()
     }
@@ -304,10 +304,10 @@ impl TemplateParser {
         while declares && let Some(ActionToken::Variable(name)) = words.peek().cloned() {
             words.next();
             variables.push(name);
-            if words.take(":=") {
+            if words.consume(":=") {
                 break;
             }
-            if !several || !words.take(",") {
+            if !several || !words.consume(",") {
                 return Err("expected := after the variable".to_owned());
             }
         }
@@ -327,8 +327,8 @@ impl TemplateParser {
             tokens: words.tokens.clone(),
         };
         if let Some(ActionToken::Variable(name)) = ahead.next() {
-            let is_new = ahead.take(":=");
-            if is_new || ahead.take("=") {
+            let is_new = ahead.consume(":=");
+            if is_new || ahead.consume("=") {
                 if !is_new {
                     self.known(&name)?;
                 }
@@ -348,7 +348,7 @@ impl TemplateParser {
 
     fn pipeline(&mut self, words: &mut TokenCursor) -> Result<Pipeline, String> {
         let mut commands = vec![self.command(words)?];
-        while words.take("|") {
+        while words.consume("|") {
             let command = self.command(words)?;
             if matches!(command.first, Operand::Literal(_)) {
                 return Err("cannot pipe into a literal".to_owned());
@@ -410,7 +410,7 @@ impl TemplateParser {
                 self.deeper()?;
                 let pipeline = self.pipeline(words)?;
                 self.depth -= 1;
-                if !words.take(")") {
+                if !words.consume(")") {
                     return Err("expected )".to_owned());
                 }
                 Ok(Some(Operand::Group(Box::new(pipeline), words.fields())))

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use super::{
-    parser::{Command, Operand, Pipeline, TemplateNode, Tree},
-    value::Datum,
+    parser::{Command, Operand, Pipeline, TemplateNode, TemplateTree},
+    value::TemplateValue,
 };
 
 /// Maximum output size, far above any real log line.
@@ -23,7 +23,7 @@ const ITERATIONS_MAX: usize = 1 << 20;
 ///
 /// # Errors
 /// Fails if a function rejects its arguments or a limit is exceeded.
-pub(super) fn run(tree: &Tree, data: Data<'_>) -> Result<String, String> {
+pub(super) fn run(tree: &TemplateTree, data: Data<'_>) -> Result<String, String> {
     let mut run = TemplateExecutor::new(tree, data);
     run.nodes(&tree.nodes, None)?;
     Ok(run.out)
@@ -33,7 +33,7 @@ pub(super) fn run(tree: &Tree, data: Data<'_>) -> Result<String, String> {
 ///
 /// # Errors
 /// See [`run`].
-pub(super) fn run_on(tree: &Tree, value: &Datum) -> Result<String, String> {
+pub(super) fn run_on(tree: &TemplateTree, value: &TemplateValue) -> Result<String, String> {
     let mut run = TemplateExecutor::new(tree, &[]);
     run.root = Some(value.clone());
     run.nodes(&tree.nodes, Some(value))?;
@@ -44,18 +44,18 @@ pub(super) fn run_on(tree: &Tree, value: &Datum) -> Result<String, String> {
 type Data<'d> = &'d [(&'d str, Cow<'d, str>)];
 
 struct TemplateExecutor<'d> {
-    tree: &'d Tree,
+    tree: &'d TemplateTree,
     data: Data<'d>,
     /// The value of `$` in a called template.
-    root: Option<Datum>,
+    root: Option<TemplateValue>,
     out: String,
-    variables: Vec<(String, Datum)>,
+    variables: Vec<(String, TemplateValue)>,
     templates: usize,
     rounds: usize,
 }
 
 /// The value of dot. `None` is the top-level data.
-type Dot<'p> = Option<&'p Datum>;
+type Dot<'p> = Option<&'p TemplateValue>;
 
 /// How a list of nodes ended.
 #[derive(Clone, Copy, PartialEq)]
@@ -66,7 +66,7 @@ enum LoopControl {
 }
 
 impl<'d> TemplateExecutor<'d> {
-    fn new(tree: &'d Tree, data: Data<'d>) -> Self {
+    fn new(tree: &'d TemplateTree, data: Data<'d>) -> Self {
         Self {
             tree,
             data,
@@ -97,8 +97,8 @@ impl TemplateExecutor<'_> {
         match node {
             TemplateNode::Text(text) => self.print(text)?,
             TemplateNode::Print(pipeline) => match self.pipeline(pipeline, point)? {
-                Datum::Text(text) => self.print(&text)?,
-                Datum::Missing => self.print("<no value>")?,
+                TemplateValue::Text(text) => self.print(&text)?,
+                TemplateValue::Missing => self.print("<no value>")?,
                 other => self.print(&other.shown())?,
             },
             TemplateNode::Set(name, pipeline, is_new) => {
@@ -130,25 +130,25 @@ impl TemplateExecutor<'_> {
             }
             TemplateNode::Range(names, pipeline, body, otherwise) => {
                 let value = self.pipeline(pipeline, point)?;
-                let items: Vec<(Datum, Datum)> = match &value {
-                    Datum::List(_) => {
+                let items: Vec<(TemplateValue, TemplateValue)> = match &value {
+                    TemplateValue::List(_) => {
                         let items = value.items()?.iter().cloned();
-                        (0..).map(Datum::Int).zip(items).collect()
+                        (0..).map(TemplateValue::Int).zip(items).collect()
                     }
-                    Datum::Map(map) => {
+                    TemplateValue::Map(map) => {
                         let members = map.all().into_iter();
                         members
-                            .map(|(name, value)| (Datum::Text(name), value))
+                            .map(|(name, value)| (TemplateValue::Text(name), value))
                             .collect()
                     }
-                    Datum::Int(count) | Datum::Long(count) => {
+                    TemplateValue::Int(count) | TemplateValue::Long(count) => {
                         let rounds = usize::try_from(*count).unwrap_or(0);
                         self.spend(rounds)?;
                         (0..*count)
-                            .map(|number| (Datum::Int(number), Datum::Int(number)))
+                            .map(|number| (TemplateValue::Int(number), TemplateValue::Int(number)))
                             .collect()
                     }
-                    Datum::Missing => Vec::new(),
+                    TemplateValue::Missing => Vec::new(),
                     other => return Err(format!("range can't iterate over {other}")),
                 };
                 if items.is_empty() {
@@ -159,7 +159,7 @@ impl TemplateExecutor<'_> {
             TemplateNode::Template(name, pipeline) => {
                 let pipeline = pipeline.as_ref();
                 let value = pipeline.map(|pipeline| self.pipeline(pipeline, point));
-                self.template(name, value.transpose()?.unwrap_or(Datum::Missing))?;
+                self.template(name, value.transpose()?.unwrap_or(TemplateValue::Missing))?;
             }
             TemplateNode::Break => return Ok(LoopControl::Break),
             TemplateNode::Continue => return Ok(LoopControl::Continue),
@@ -170,7 +170,7 @@ impl TemplateExecutor<'_> {
     fn range(
         &mut self,
         names: &[String],
-        items: Vec<(Datum, Datum)>,
+        items: Vec<(TemplateValue, TemplateValue)>,
         body: &[TemplateNode],
     ) -> Result<(), String> {
         for (index, item) in items {
@@ -204,7 +204,7 @@ impl TemplateExecutor<'_> {
     }
 
     /// Calls a named template with `value` as both dot and `$`.
-    fn template(&mut self, name: &str, value: Datum) -> Result<(), String> {
+    fn template(&mut self, name: &str, value: TemplateValue) -> Result<(), String> {
         let tree = self.tree;
         let nodes = tree
             .named
@@ -233,7 +233,7 @@ impl TemplateExecutor<'_> {
         }
     }
 
-    fn condition(&mut self, pipeline: &Pipeline, point: Dot<'_>) -> Result<Datum, String> {
+    fn condition(&mut self, pipeline: &Pipeline, point: Dot<'_>) -> Result<TemplateValue, String> {
         let value = self.pipeline(pipeline, point)?;
         if let Some(name) = &pipeline.variable {
             self.variables.push((name.clone(), value.clone()));
@@ -241,21 +241,21 @@ impl TemplateExecutor<'_> {
         Ok(value)
     }
 
-    fn pipeline(&mut self, pipeline: &Pipeline, point: Dot<'_>) -> Result<Datum, String> {
+    fn pipeline(&mut self, pipeline: &Pipeline, point: Dot<'_>) -> Result<TemplateValue, String> {
         let mut last = None;
         for command in &pipeline.commands {
             last = Some(self.command(command, last, point)?);
         }
-        Ok(last.unwrap_or(Datum::Missing))
+        Ok(last.unwrap_or(TemplateValue::Missing))
     }
 
     /// Evaluates a command, with the piped value as its last argument.
     fn command(
         &mut self,
         Command { first, arguments }: &Command,
-        piped: Option<Datum>,
+        piped: Option<TemplateValue>,
         point: Dot<'_>,
-    ) -> Result<Datum, String> {
+    ) -> Result<TemplateValue, String> {
         if arguments.is_empty() && piped.is_none() {
             return self.operand(first, point);
         }
@@ -263,7 +263,7 @@ impl TemplateExecutor<'_> {
             && fields.is_empty()
             && let Some(end) = function.ends_at()
         {
-            let mut last = Datum::Missing;
+            let mut last = TemplateValue::Missing;
             for argument in arguments {
                 last = self.operand(argument, point)?;
                 if last.is_true() == end {
@@ -301,7 +301,7 @@ impl TemplateExecutor<'_> {
         value.field(method, &values)
     }
 
-    fn operand(&mut self, operand: &Operand, point: Dot<'_>) -> Result<Datum, String> {
+    fn operand(&mut self, operand: &Operand, point: Dot<'_>) -> Result<TemplateValue, String> {
         match operand {
             Operand::Literal(literal) => Ok(literal.datum()),
             Operand::Point(names) => self.point(names, point),
@@ -311,14 +311,14 @@ impl TemplateExecutor<'_> {
         }
     }
 
-    fn point(&self, names: &[String], point: Dot<'_>) -> Result<Datum, String> {
+    fn point(&self, names: &[String], point: Dot<'_>) -> Result<TemplateValue, String> {
         match point {
             Some(value) => fields_of(value.clone(), names),
             None => self.data(names),
         }
     }
 
-    fn variable(&self, name: &str, names: &[String]) -> Result<Datum, String> {
+    fn variable(&self, name: &str, names: &[String]) -> Result<TemplateValue, String> {
         if name.is_empty() {
             return match &self.root {
                 Some(root) => fields_of(root.clone(), names),
@@ -328,28 +328,30 @@ impl TemplateExecutor<'_> {
         let mut known = self.variables.iter().rev();
         let found = known.find(|(found, _)| found == name);
         fields_of(
-            found.map_or(Datum::Missing, |(_, value)| value.clone()),
+            found.map_or(TemplateValue::Missing, |(_, value)| value.clone()),
             names,
         )
     }
 
     /// Returns the top-level data, or a field of it.
-    fn data(&self, names: &[String]) -> Result<Datum, String> {
-        let text = |text: &Cow<'_, str>| Datum::Text(text.clone().into_owned());
+    fn data(&self, names: &[String]) -> Result<TemplateValue, String> {
+        let text = |text: &Cow<'_, str>| TemplateValue::Text(text.clone().into_owned());
         let Some((first, names)) = names.split_first() else {
             let members = self.data.iter();
-            return Datum::map(members.map(|(name, value)| ((*name).to_owned(), text(value))));
+            return TemplateValue::map(
+                members.map(|(name, value)| ((*name).to_owned(), text(value))),
+            );
         };
         let mut last = self.data.iter().rev();
         let found = last.find(|(name, _)| name == first);
         fields_of(
-            found.map_or(Datum::Missing, |(_, value)| text(value)),
+            found.map_or(TemplateValue::Missing, |(_, value)| text(value)),
             names,
         )
     }
 }
 
-fn fields_of(value: Datum, names: &[String]) -> Result<Datum, String> {
+fn fields_of(value: TemplateValue, names: &[String]) -> Result<TemplateValue, String> {
     names
         .iter()
         .try_fold(value, |value, name| value.field(name, &[]))

@@ -2,7 +2,7 @@
 
 use std::{cmp::Ordering, fmt};
 
-use super::value::Datum;
+use super::value::TemplateValue;
 
 /// A semantic version. Missing numbers are 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,16 +39,17 @@ impl SemanticVersion {
         }
     }
 
-    pub(super) fn field(&self, name: &str) -> Option<Datum> {
-        let number = |at: usize| Datum::Long(i64::try_from(self.numbers[at]).unwrap_or(i64::MAX));
+    pub(super) fn field(&self, name: &str) -> Option<TemplateValue> {
+        let number =
+            |at: usize| TemplateValue::Long(i64::try_from(self.numbers[at]).unwrap_or(i64::MAX));
         Some(match name {
             "Major" => number(0),
             "Minor" => number(1),
             "Patch" => number(2),
-            "Prerelease" => Datum::Text(self.before.clone()),
-            "Metadata" => Datum::Text(self.metadata.clone()),
-            "Original" => Datum::Text(self.original.clone()),
-            "String" => Datum::Text(self.to_string()),
+            "Prerelease" => TemplateValue::Text(self.before.clone()),
+            "Metadata" => TemplateValue::Text(self.metadata.clone()),
+            "Original" => TemplateValue::Text(self.original.clone()),
+            "String" => TemplateValue::Text(self.to_string()),
             _ => return None,
         })
     }

@@ -12,14 +12,14 @@ use jiff::{Zoned, tz::TimeZone};
 use syntax::go::{self, Argument};
 
 use super::semver::SemanticVersion;
-use crate::time::Layout;
+use crate::time::TimeLayout;
 
 /// Maximum nesting of lists and maps, which bounds recursion over values.
 const DEPTH_MAX: u8 = 200;
 
 /// A value.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Datum {
+pub enum TemplateValue {
     /// Go's `nil`.
     Missing,
     Bool(bool),
@@ -38,7 +38,7 @@ pub enum Datum {
 /// An immutable list.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TemplateList {
-    items: Rc<[Datum]>,
+    items: Rc<[TemplateValue]>,
     /// The Go type name.
     kind: &'static str,
     depth: u8,
@@ -51,13 +51,13 @@ pub struct TemplateMap(Rc<RefCell<Members>>);
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Members {
-    all: BTreeMap<String, Datum>,
+    all: BTreeMap<String, TemplateValue>,
     depth: u8,
 }
 
 const ANY_LIST: &str = "[]interface {}";
 
-impl Datum {
+impl TemplateValue {
     /// Creates a `[]interface {}`.
     ///
     /// # Errors
@@ -74,7 +74,7 @@ impl Datum {
     }
 
     /// Creates a `[]string`.
-    pub fn texts(texts: impl IntoIterator<Item = impl Into<String>>) -> Self {
+    pub fn string_list(texts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let items = texts.into_iter().map(|text| Self::Text(text.into()));
         Self::List(TemplateList {
             items: items.collect(),
@@ -326,20 +326,20 @@ fn too_deep() -> String {
 
 impl TemplateMap {
     /// Returns the value for `name`.
-    pub(super) fn get(&self, name: &str) -> Option<Datum> {
+    pub(super) fn get(&self, name: &str) -> Option<TemplateValue> {
         self.0
             .borrow()
             .all
             .get(name)
             .cloned()
-            .map(Datum::into_inner)
+            .map(TemplateValue::into_inner)
     }
 
     /// Sets a value, visible through every handle to this map.
     ///
     /// # Errors
     /// Fails if the nesting is too deep.
-    pub(super) fn set(&self, name: String, value: Datum) -> Result<(), String> {
+    pub(super) fn set(&self, name: String, value: TemplateValue) -> Result<(), String> {
         let value = value.into_inner();
         let depth = value.depth() + 1;
         if depth > DEPTH_MAX {
@@ -365,7 +365,7 @@ impl TemplateMap {
     }
 
     /// Returns all entries, sorted by name.
-    pub(super) fn all(&self) -> Vec<(String, Datum)> {
+    pub(super) fn all(&self) -> Vec<(String, TemplateValue)> {
         let members = self.0.borrow();
         let members = members.all.iter();
         members
@@ -403,38 +403,42 @@ pub(super) fn whole_number(text: &str) -> Option<i64> {
 
 /// Formats a time like Go's `Time.String`.
 fn shown_time(time: &Zoned) -> String {
-    Layout::new("2006-01-02 15:04:05.999999999 -0700 MST").format(time)
+    TimeLayout::new("2006-01-02 15:04:05.999999999 -0700 MST").format(time)
 }
 
 /// Calls a `time.Time` method. Returns `None` for an unknown method.
-fn of_time(time: &Zoned, name: &str, args: &[Datum]) -> Result<Option<Datum>, String> {
-    let in_zone = |zone| Datum::Time(Box::new(time.with_time_zone(zone)));
+fn of_time(
+    time: &Zoned,
+    name: &str,
+    args: &[TemplateValue],
+) -> Result<Option<TemplateValue>, String> {
+    let in_zone = |zone| TemplateValue::Time(Box::new(time.with_time_zone(zone)));
     Ok(Some(match (name, args) {
-        ("Format", [layout]) => Datum::Text(Layout::new(layout.text()?).format(time)),
-        ("Unix", []) => Datum::Long(time.timestamp().as_second()),
-        ("UnixMilli", []) => Datum::Long(time.timestamp().as_millisecond()),
-        ("UnixMicro", []) => Datum::Long(time.timestamp().as_microsecond()),
+        ("Format", [layout]) => TemplateValue::Text(TimeLayout::new(layout.text()?).format(time)),
+        ("Unix", []) => TemplateValue::Long(time.timestamp().as_second()),
+        ("UnixMilli", []) => TemplateValue::Long(time.timestamp().as_millisecond()),
+        ("UnixMicro", []) => TemplateValue::Long(time.timestamp().as_microsecond()),
         ("UnixNano", []) => {
-            Datum::Long(i64::try_from(time.timestamp().as_nanosecond()).unwrap_or(i64::MAX))
+            TemplateValue::Long(i64::try_from(time.timestamp().as_nanosecond()).unwrap_or(i64::MAX))
         }
-        ("Year", []) => Datum::Int(time.year().into()),
-        ("Month", []) => Datum::Text(Layout::new("January").format(time)),
-        ("Weekday", []) => Datum::Text(Layout::new("Monday").format(time)),
-        ("Day", []) => Datum::Int(time.day().into()),
-        ("YearDay", []) => Datum::Int(time.day_of_year().into()),
-        ("Hour", []) => Datum::Int(time.hour().into()),
-        ("Minute", []) => Datum::Int(time.minute().into()),
-        ("Second", []) => Datum::Int(time.second().into()),
-        ("Nanosecond", []) => Datum::Int(time.subsec_nanosecond().into()),
+        ("Year", []) => TemplateValue::Int(time.year().into()),
+        ("Month", []) => TemplateValue::Text(TimeLayout::new("January").format(time)),
+        ("Weekday", []) => TemplateValue::Text(TimeLayout::new("Monday").format(time)),
+        ("Day", []) => TemplateValue::Int(time.day().into()),
+        ("YearDay", []) => TemplateValue::Int(time.day_of_year().into()),
+        ("Hour", []) => TemplateValue::Int(time.hour().into()),
+        ("Minute", []) => TemplateValue::Int(time.minute().into()),
+        ("Second", []) => TemplateValue::Int(time.second().into()),
+        ("Nanosecond", []) => TemplateValue::Int(time.subsec_nanosecond().into()),
         ("UTC", []) => in_zone(TimeZone::UTC),
         ("Local", []) => in_zone(TimeZone::system()),
-        ("String", []) => Datum::Text(shown_time(time)),
+        ("String", []) => TemplateValue::Text(shown_time(time)),
         _ => return Ok(None),
     }))
 }
 
 /// Formats values for error messages.
-impl fmt::Display for Datum {
+impl fmt::Display for TemplateValue {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.shown())
     }

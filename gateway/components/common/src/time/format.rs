@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use jiff::Zoned;
 
-use super::{LONG_DAYS, LONG_MONTHS, Layout, Part};
+use super::{LONG_DAYS, LONG_MONTHS, LayoutElement, TimeLayout};
 
-impl Layout {
+impl TimeLayout {
     /// Formats `time` with this layout.
     pub fn format(&self, time: &Zoned) -> String {
         let mut out = String::new();
@@ -18,7 +18,7 @@ impl Layout {
     }
 }
 
-impl Part {
+impl LayoutElement {
     fn write(&self, time: &Zoned, out: &mut String) -> std::fmt::Result {
         let month = LONG_MONTHS[usize::from(time.month().unsigned_abs()) - 1];
         let day = LONG_DAYS[usize::from(time.weekday().to_sunday_zero_offset().unsigned_abs())];
@@ -104,9 +104,12 @@ mod tests {
             ("05.000 05.00 .9 -0700 -07", "57.012 57.01  +0100 +01"),
             ("002 __2 1/2/06 03:4:5 pm", "035  35 2/4/09 09:0:57 pm"),
         ] {
-            assert_eq!(Layout::new(layout).format(&time), expected, "{layout}");
+            assert_eq!(TimeLayout::new(layout).format(&time), expected, "{layout}");
         }
         let utc = time.with_time_zone(jiff::tz::TimeZone::UTC);
-        assert_eq!(Layout::new("15:04 MST Z07:00").format(&utc), "20:00 UTC Z");
+        assert_eq!(
+            TimeLayout::new("15:04 MST Z07:00").format(&utc),
+            "20:00 UTC Z"
+        );
     }
 }

@@ -52,7 +52,7 @@ async fn serve(zone: Zone) -> SocketAddr {
 }
 
 /// A resolver that queries only `server`, without retries and with one search domain.
-fn resolver_of(server: SocketAddr) -> Names {
+fn resolver_of(server: SocketAddr) -> DnsResolver {
     let mut connection = ConnectionConfig::udp();
     connection.port = server.port();
     let server = NameServerConfig::new(server.ip(), true, vec![connection]);
@@ -61,7 +61,7 @@ fn resolver_of(server: SocketAddr) -> Names {
     let mut options = ResolverOpts::default();
     options.attempts = 0;
     options.ndots = 1;
-    Names::new(config, options).unwrap()
+    DnsResolver::new(config, options).unwrap()
 }
 
 #[tokio::test]

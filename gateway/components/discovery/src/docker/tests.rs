@@ -132,13 +132,19 @@ fn containers_without_ports_or_own_network_get_an_address() {
 
 #[test]
 fn host_needs_a_supported_scheme() {
-    let unix = Host::Unix("/var/run/docker.sock".to_owned());
-    assert_eq!(Host::parse("unix:///var/run/docker.sock").unwrap(), unix);
+    let unix = DockerHost::Unix("/var/run/docker.sock".to_owned());
     assert_eq!(
-        Host::parse("tcp://h:2375/").unwrap(),
-        Host::Tcp("h:2375".to_owned())
+        DockerHost::parse("unix:///var/run/docker.sock").unwrap(),
+        unix
     );
-    assert!(matches!(Host::parse("https://h"), Ok(Host::Http(_))));
+    assert_eq!(
+        DockerHost::parse("tcp://h:2375/").unwrap(),
+        DockerHost::Tcp("h:2375".to_owned())
+    );
+    assert!(matches!(
+        DockerHost::parse("https://h"),
+        Ok(DockerHost::Http(_))
+    ));
     for (text, expected) in [
         ("", "requires a scheme"),
         ("/var/run/docker.sock", "requires a scheme"),
@@ -152,7 +158,7 @@ fn host_needs_a_supported_scheme() {
         ("tcp://", "is not a valid URL"),
         ("http://u:p@h", "basic_auth"),
     ] {
-        let error = Host::parse(text).unwrap_err().to_string();
+        let error = DockerHost::parse(text).unwrap_err().to_string();
         assert!(error.contains(expected), "{text}: {error}");
     }
 }

@@ -3,9 +3,12 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use common::kubernetes::{
-    Access, Connection, own_namespace,
-    pod::Pod,
-    watch::{Cacheable, Events, Objects, Selector, WatchStatus, WatchedObjects, Watches},
+    ApiServerConfig, ApiServerConnection, own_namespace,
+    pod::CachedPod,
+    watch::{
+        Cacheable, Objects, WatchEventCounters, WatchFactory, WatchSelector, WatchStatus,
+        WatchedObjects,
+    },
 };
 use engine::{boxed, graph::ComponentError};
 use k8s_openapi::api::{
@@ -16,7 +19,7 @@ use k8s_openapi::api::{
 use prometheus_client::metrics::counter::Counter;
 use tokio::{task::JoinSet, time::Instant};
 
-use super::{Arguments, ClusterObjects, Role, role::Memory};
+use super::{Arguments, ClusterObjects, DiscoveryRole, role::Memory};
 use crate::TargetSink;
 
 /// Minimum and maximum delay between rebuilds of the targets. Each update is expensive for
@@ -31,34 +34,34 @@ const PAUSE_BY_TARGET: Duration = Duration::from_micros(500);
 
 /// Discovers targets in a Kubernetes cluster.
 #[derive(Debug)]
-pub struct Search {
+pub struct KubernetesDiscovery {
     arguments: Arguments,
-    access: Access,
+    access: ApiServerConfig,
 }
 
 /// Watch metrics.
-pub struct Meters<'a> {
+pub struct WatchMetrics<'a> {
     /// Lists and watches that failed.
     pub failures: Counter,
     pub events: &'a EventCounters<'a>,
 }
 
 /// Returns the event counters for a kind of object.
-type EventCounters<'a> = dyn Fn(Role) -> Events + Send + Sync + 'a;
+type EventCounters<'a> = dyn Fn(DiscoveryRole) -> WatchEventCounters + Send + Sync + 'a;
 
 /// The watches that the role needs.
-struct Cluster {
-    role: Role,
+struct RoleWatches {
+    role: DiscoveryRole,
     nodes: Option<WatchedObjects<Node>>,
     namespaces: Option<WatchedObjects<Namespace>>,
-    pods: Option<WatchedObjects<Pod>>,
+    pods: Option<WatchedObjects<CachedPod>>,
     services: Option<WatchedObjects<Service>>,
     endpoints: Option<WatchedObjects<Endpoints>>,
     slices: Option<WatchedObjects<EndpointSlice>>,
     ingresses: Option<WatchedObjects<Ingress>>,
 }
 
-impl Cluster {
+impl RoleWatches {
     /// Waits for the initial lists and returns a snapshot.
     async fn world(&self) -> ClusterObjects {
         async fn of<K: Cacheable>(seen: &Option<WatchedObjects<K>>) -> Option<Objects<K>> {
@@ -79,7 +82,7 @@ impl Cluster {
     }
 }
 
-impl Search {
+impl KubernetesDiscovery {
     /// Creates a discoverer without connecting.
     ///
     /// # Errors
@@ -92,7 +95,7 @@ impl Search {
     }
 
     /// Reports all targets after every change. Returns only on a fatal error.
-    pub async fn follow(&self, taker: &impl TargetSink, meters: Meters<'_>) -> String {
+    pub async fn follow(&self, event_sink: &impl TargetSink, meters: WatchMetrics<'_>) -> String {
         let board = Arc::new(WatchStatus::new(meters.failures));
         let mut tasks = JoinSet::new();
         let cluster = match self.watch(&board, &mut tasks, meters.events).await {
@@ -100,7 +103,7 @@ impl Search {
             Err(error) => return error.to_string(),
         };
         tokio::select! {
-            never = self.publish(&cluster, &board, taker) => match never {},
+            never = self.publish(&cluster, &board, event_sink) => match never {},
             Some(ended) = tasks.join_next() => match ended {
                 Ok(()) => "a Kubernetes watch ended unexpectedly".to_owned(),
                 Err(error) => format!("a Kubernetes watch failed: {error}"),
@@ -115,7 +118,7 @@ impl Search {
         board: &Arc<WatchStatus>,
         tasks: &mut JoinSet<()>,
         events: &EventCounters<'_>,
-    ) -> Result<Cluster, ComponentError> {
+    ) -> Result<RoleWatches, ComponentError> {
         let arguments = &self.arguments;
         let mut namespaces = arguments.namespaces.names.clone();
         if arguments.namespaces.own_namespace {
@@ -131,31 +134,34 @@ impl Search {
         }
         namespaces.sort();
         namespaces.dedup();
-        let connection = &Connection::to(&self.access).await?;
-        let mut watches = Watches {
+        let connection = &ApiServerConnection::to(&self.access).await?;
+        let mut watches = WatchFactory {
             connection,
             board,
             tasks,
         };
-        let kind = |kind: Role| {
+        let kind = |kind: DiscoveryRole| {
             let is_wanted = arguments.watches_role(kind);
             is_wanted.then(|| (arguments.selector(kind), events(kind)))
         };
         let is_attached = arguments.attach_metadata.namespace;
         let all = &namespaces;
-        Ok(Cluster {
+        Ok(RoleWatches {
             role: arguments.role,
-            nodes: kind(Role::Node).map(|(which, events)| watches.everywhere(&which, &events)),
-            namespaces: is_attached
-                .then(|| watches.everywhere(&Selector::default(), &Events::default())),
-            pods: kind(Role::Pod).map(|(which, events)| watches.namespaced(all, &which, &events)),
-            services: kind(Role::Service)
+            nodes: kind(DiscoveryRole::Node)
+                .map(|(which, events)| watches.everywhere(&which, &events)),
+            namespaces: is_attached.then(|| {
+                watches.everywhere(&WatchSelector::default(), &WatchEventCounters::default())
+            }),
+            pods: kind(DiscoveryRole::Pod)
                 .map(|(which, events)| watches.namespaced(all, &which, &events)),
-            endpoints: kind(Role::Endpoints)
+            services: kind(DiscoveryRole::Service)
                 .map(|(which, events)| watches.namespaced(all, &which, &events)),
-            slices: kind(Role::EndpointSlice)
+            endpoints: kind(DiscoveryRole::Endpoints)
                 .map(|(which, events)| watches.namespaced(all, &which, &events)),
-            ingresses: kind(Role::Ingress)
+            slices: kind(DiscoveryRole::EndpointSlice)
+                .map(|(which, events)| watches.namespaced(all, &which, &events)),
+            ingresses: kind(DiscoveryRole::Ingress)
                 .map(|(which, events)| watches.namespaced(all, &which, &events)),
         })
     }
@@ -163,9 +169,9 @@ impl Search {
     /// Rebuilds and reports the targets after every change.
     async fn publish(
         &self,
-        cluster: &Cluster,
+        cluster: &RoleWatches,
         board: &WatchStatus,
-        taker: &impl TargetSink,
+        event_sink: &impl TargetSink,
     ) -> Infallible {
         let mut memory = Memory::default();
         loop {
@@ -175,18 +181,18 @@ impl Search {
                 () = board.changed() => {
                     // A watch failed before the initial lists completed.
                     if let Some(message) = board.problem() {
-                        taker.failed(message);
+                        event_sink.failed(message);
                     }
                     continue;
                 }
             };
             let began = Instant::now();
             let targets = match cluster.role {
-                Role::Pod => memory.targets(&world),
+                DiscoveryRole::Pod => memory.targets(&world),
                 role => role.targets(&world),
             };
             let count = u32::try_from(targets.len()).unwrap_or(u32::MAX);
-            taker.take(targets, board.problem());
+            event_sink.update(targets, board.problem());
             drop(world);
             let pause = began.elapsed() * PAUSE_FACTOR;
             let pause = pause.max(PAUSE_BY_TARGET.saturating_mul(count));

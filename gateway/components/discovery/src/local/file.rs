@@ -16,7 +16,7 @@ use std::{
 
 use common::{
     ArgumentError,
-    watch::{Detector, Watch},
+    watch::{ChangeDetector, PathWatcher},
 };
 use engine::graph::{self, ComponentContext, ComponentError, Health};
 use prometheus_client::{
@@ -36,8 +36,8 @@ const CONTENT_BYTES_MAX: u64 = 8 << 20;
 pub struct Arguments {
     /// How to detect changes: `fsnotify` uses file system notifications as well as polling, and
     /// `poll` only polls.
-    #[attr(default = Detector::FileSystem)]
-    detector: Detector,
+    #[attr(default = ChangeDetector::FileSystem)]
+    detector: ChangeDetector,
     /// Path of the file.
     #[attr(file)]
     filename: String,
@@ -80,7 +80,7 @@ pub struct Component {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Labels {
+struct FileMetricLabels {
     component_id: String,
 }
 
@@ -90,11 +90,11 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let content = Mutex::new(read(Path::new(&arguments.filename))?);
-        let family: Family<Labels, Gauge> = ctx.services().metrics().family(
+        let family: Family<FileMetricLabels, Gauge> = ctx.services().metrics().family(
             "local_file_timestamp_last_accessed_unix_seconds",
             "Unix time of the last successful read of the file",
         );
-        let labels = Labels {
+        let labels = FileMetricLabels {
             component_id: ctx.id().to_string(),
         };
         let accessed = family.get_or_create(&labels).clone();
@@ -130,7 +130,7 @@ impl graph::Component for Component {
             ..
         } = self.arguments;
         let path = Path::new(&self.arguments.filename);
-        let mut watch = Watch::new(self.ctx.id(), path, detector, poll_frequency);
+        let mut watch = PathWatcher::new(self.ctx.id(), path, detector, poll_frequency);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),

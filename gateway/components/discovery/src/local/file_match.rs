@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use common::{ArgumentError, files::Pattern};
+use common::{ArgumentError, files::LabeledPattern};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
@@ -39,7 +39,7 @@ impl Arguments {
         if self.sync_period.is_zero() {
             return Err(ArgumentError::new("sync_period", "must be greater than 0"));
         }
-        let patterns = Pattern::all(&self.path_targets);
+        let patterns = LabeledPattern::all(&self.path_targets);
         patterns
             .map(drop)
             .map_err(|error| ArgumentError::new("path_targets", error))
@@ -50,7 +50,7 @@ impl Arguments {
         let why = "has a target without __path__, which matches nothing; to exclude files, set \
              __path_exclude__ on the target that has the __path__";
         targets
-            .any(|target| Pattern::path(target).is_none())
+            .any(|target| LabeledPattern::path(target).is_none())
             .then_some(("path_targets", why))
     }
 }
@@ -67,7 +67,7 @@ pub struct Exports {
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    patterns: Arc<[Pattern]>,
+    patterns: Arc<[LabeledPattern]>,
     ctx: ComponentContext,
     targets: Mutex<Vec<Target>>,
 }
@@ -77,8 +77,8 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let patterns = Pattern::all(&arguments.path_targets)?;
-        let targets = Pattern::find(&patterns, arguments.ignore_older_than);
+        let patterns = LabeledPattern::all(&arguments.path_targets)?;
+        let targets = LabeledPattern::find(&patterns, arguments.ignore_older_than);
         Ok(Self {
             arguments,
             patterns,
@@ -102,7 +102,7 @@ impl graph::Component for Component {
                 _ = interval.tick() => {}
             }
             let (patterns, age) = (self.patterns.clone(), self.arguments.ignore_older_than);
-            let work = tokio::task::spawn_blocking(move || Pattern::find(&patterns, age));
+            let work = tokio::task::spawn_blocking(move || LabeledPattern::find(&patterns, age));
             let found = work.await.map_err(|error| error.to_string())?;
             let changed = {
                 let mut targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);

@@ -13,8 +13,8 @@ use prometheus_client::metrics::counter::Counter;
 use serde::Deserialize;
 
 use super::{
-    line::Line,
-    stage::{PipelinePass, Stage, StageBuilder},
+    line::PipelineLine,
+    stage::{PipelinePass, PipelineStage, StageBuilder},
 };
 
 /// How long to wait for the next part of a split line. The container may have died mid-line.
@@ -36,7 +36,7 @@ pub(super) fn is_part(line: &str) -> bool {
 pub struct DockerStage {}
 
 /// `stage.docker`, with its index among the joining stages.
-pub(super) struct Docker(usize);
+pub(super) struct DockerDecoder(usize);
 
 #[derive(Deserialize)]
 struct DockerLine {
@@ -57,13 +57,13 @@ fn docker(line: &str) -> Option<DockerLine> {
 }
 
 impl DockerStage {
-    pub(super) fn build(&self, builder: &mut StageBuilder) -> Docker {
-        Docker(builder.joins())
+    pub(super) fn build(&self, builder: &mut StageBuilder) -> DockerDecoder {
+        DockerDecoder(builder.joins())
     }
 }
 
-impl Stage for Docker {
-    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
+impl PipelineStage for DockerDecoder {
+    fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let mut out = Vec::with_capacity(lines.len());
         let mut blocks = pass.blocks(self.0);
         for mut line in lines {
@@ -123,7 +123,7 @@ pub struct CriStage {
 }
 
 /// `stage.cri`, with its metrics.
-pub(super) struct Cri {
+pub(super) struct CriDecoder {
     number: usize,
     bytes_max: Option<usize>,
     lines_max: usize,
@@ -142,9 +142,9 @@ impl CriStage {
         }
     }
 
-    pub(super) fn build(&self, builder: &mut StageBuilder) -> Cri {
+    pub(super) fn build(&self, builder: &mut StageBuilder) -> CriDecoder {
         let bytes_max = usize::try_from(self.max_partial_line_size).unwrap_or(usize::MAX);
-        Cri {
+        CriDecoder {
             number: builder.joins(),
             bytes_max: self.max_partial_line_size_truncate.then_some(bytes_max),
             lines_max: usize::try_from(self.max_partial_lines).unwrap_or(usize::MAX),
@@ -177,8 +177,8 @@ fn cri(line: &str) -> Option<(&str, &str, bool, &str)> {
     Some((time, stream, is_part, content))
 }
 
-impl Stage for Cri {
-    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
+impl PipelineStage for CriDecoder {
+    fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let mut out = Vec::with_capacity(lines.len());
         let (mut flushed, mut truncated) = (0, 0);
         let mut blocks = pass.blocks(self.number);

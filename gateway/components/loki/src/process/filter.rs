@@ -8,7 +8,7 @@ use regex::Regex;
 use syntax::ByteSize;
 
 use super::{
-    line::Line,
+    line::PipelineLine,
     stage::{DropReason, LineStage, StageBuilder, pattern},
 };
 
@@ -86,9 +86,9 @@ impl DropStage {
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self, builder: &StageBuilder) -> Result<Drop, ComponentError> {
+    pub(super) fn build(&self, builder: &StageBuilder) -> Result<DropFilter, ComponentError> {
         let sources = self.source.split(',').filter(|source| !source.is_empty());
-        Ok(Drop {
+        Ok(DropFilter {
             regex: self.regex()?,
             sources: sources.map(str::to_owned).collect(),
             separator: match self.separator.as_str() {
@@ -106,7 +106,7 @@ impl DropStage {
 }
 
 /// `stage.drop`, compiled.
-pub(super) struct Drop {
+pub(super) struct DropFilter {
     regex: Option<Regex>,
     sources: Vec<String>,
     separator: String,
@@ -115,8 +115,8 @@ pub(super) struct Drop {
     reason: DropReason,
 }
 
-impl Drop {
-    fn drops(&self, line: &Line) -> bool {
+impl DropFilter {
+    fn drops(&self, line: &PipelineLine) -> bool {
         if self
             .longer_than
             .is_some_and(|limit| line.entry.line.len() as u64 <= limit)
@@ -154,8 +154,8 @@ impl Drop {
     }
 }
 
-impl LineStage for Drop {
-    fn apply(&self, line: &mut Line) -> bool {
+impl LineStage for DropFilter {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         !self.drops(line)
     }
 
@@ -173,8 +173,8 @@ impl SamplingStage {
         }
     }
 
-    pub(super) fn build(&self, builder: &StageBuilder) -> Sampling {
-        Sampling {
+    pub(super) fn build(&self, builder: &StageBuilder) -> SamplingFilter {
+        SamplingFilter {
             rate: self.rate,
             reason: builder.drops.of(&self.drop_counter_reason),
         }
@@ -182,13 +182,13 @@ impl SamplingStage {
 }
 
 /// `stage.sampling`.
-pub(super) struct Sampling {
+pub(super) struct SamplingFilter {
     rate: f64,
     reason: DropReason,
 }
 
-impl LineStage for Sampling {
-    fn apply(&self, _: &mut Line) -> bool {
+impl LineStage for SamplingFilter {
+    fn apply(&self, _: &mut PipelineLine) -> bool {
         self.rate >= 1.0 || rand::random::<f64>() < self.rate
     }
 

@@ -7,8 +7,8 @@ use regex::Regex;
 use serde::de::IgnoredAny;
 
 use super::{
-    line::Line,
-    stage::{LineStage, PipelinePass, Stage},
+    line::PipelineLine,
+    stage::{LineStage, PipelinePass, PipelineStage},
 };
 
 /// Strips ANSI color codes and other escape sequences from lines.
@@ -25,7 +25,7 @@ static COLOURS: LazyLock<Option<Regex>> = LazyLock::new(|| {
 });
 
 impl LineStage for DecolorizeStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         if let Some(colours) = &*COLOURS
             && line.entry.line.contains(['\u{1b}', '\u{9b}'])
         {
@@ -74,8 +74,8 @@ fn items(text: &str) -> Option<Vec<String>> {
     }
 }
 
-impl Stage for SplitJsonStage {
-    fn run(&self, lines: Vec<Line>, _: &mut PipelinePass<'_>) -> Vec<Line> {
+impl PipelineStage for SplitJsonStage {
+    fn run(&self, lines: Vec<PipelineLine>, _: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let mut out = Vec::with_capacity(lines.len());
         for line in lines {
             let items: Option<Vec<String>> = line

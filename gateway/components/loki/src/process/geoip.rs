@@ -8,9 +8,9 @@ use maxminddb::{LookupResult, MaxMindDbError, PathElement, Reader};
 use serde_json::Value as Json;
 
 use super::{
-    jmespath::Path,
+    jmespath::JmesPath,
     json::simple,
-    line::{Extracted, Line, Value},
+    line::{ExtractedValue, ExtractedValues, PipelineLine},
     stage::LineStage,
 };
 
@@ -109,10 +109,10 @@ const ORGANIZATION: &[Field] = &[(
 )];
 
 /// `stage.geoip`, with its database loaded.
-pub(super) struct Stage {
+pub(super) struct GeoIpLookup {
     database: Reader<Vec<u8>>,
     kind: Option<DatabaseType>,
-    custom: Vec<(String, Path)>,
+    custom: Vec<(String, JmesPath)>,
     source: String,
 }
 
@@ -129,7 +129,7 @@ impl GeoIpStage {
                 "or custom_lookups must be set",
             ));
         }
-        let custom = Path::named(&self.custom_lookups);
+        let custom = JmesPath::named(&self.custom_lookups);
         custom
             .map(drop)
             .map_err(|error| ArgumentError::new("custom_lookups", error))
@@ -139,19 +139,19 @@ impl GeoIpStage {
     ///
     /// # Errors
     /// Fails if the file is unreadable or not a MaxMind database.
-    pub(super) fn build(&self) -> Result<Stage, ComponentError> {
+    pub(super) fn build(&self) -> Result<GeoIpLookup, ComponentError> {
         let database = Reader::open_readfile(&self.db);
-        Ok(Stage {
+        Ok(GeoIpLookup {
             database: database.with_context(|| format!("stage.geoip: {}", self.db))?,
             kind: self.db_type,
-            custom: Path::named(&self.custom_lookups)?,
+            custom: JmesPath::named(&self.custom_lookups)?,
             source: self.source.clone(),
         })
     }
 }
 
-impl LineStage for Stage {
-    fn apply(&self, line: &mut Line) -> bool {
+impl LineStage for GeoIpLookup {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let address = line.extracted.text(&self.source);
         let address = address.and_then(|text| text.parse::<IpAddr>().ok());
         if let Some(address) = address
@@ -163,31 +163,31 @@ impl LineStage for Stage {
     }
 }
 
-impl Stage {
-    fn lookup(&self, address: IpAddr, values: &mut Extracted) -> Result<(), MaxMindDbError> {
+impl GeoIpLookup {
+    fn lookup(&self, address: IpAddr, values: &mut ExtractedValues) -> Result<(), MaxMindDbError> {
         let found = self.database.lookup(address)?;
         match self.kind {
             None => {}
-            Some(DatabaseType::Country) => texts(&found, COUNTRY, values)?,
+            Some(DatabaseType::Country) => lookup_strings(&found, COUNTRY, values)?,
             Some(DatabaseType::City) => {
-                texts(&found, COUNTRY, values)?;
-                texts(&found, CITY, values)?;
+                lookup_strings(&found, COUNTRY, values)?;
+                lookup_strings(&found, CITY, values)?;
                 let [latitude, longitude] = COORDINATES.map(|(_, path)| number(&found, path));
                 let place = [latitude?, longitude?];
                 if place.iter().any(|degrees| *degrees != 0.0) {
                     for ((name, _), degrees) in COORDINATES.iter().zip(place) {
-                        values.set(name, Value::Number(degrees));
+                        values.set(name, ExtractedValue::Number(degrees));
                     }
                 }
             }
             Some(DatabaseType::Asn) => {
-                texts(&found, ORGANIZATION, values)?;
+                lookup_strings(&found, ORGANIZATION, values)?;
                 let (name, path) = NUMBER;
                 let system = found
                     .decode_path::<u32>(path)?
                     .filter(|system| *system != 0);
                 if let Some(system) = system {
-                    values.set(name, Value::Number(f64::from(system)));
+                    values.set(name, ExtractedValue::Number(f64::from(system)));
                 }
             }
         }
@@ -207,10 +207,10 @@ impl Stage {
 
 type Record<'d> = LookupResult<'d, Vec<u8>>;
 
-fn texts(
+fn lookup_strings(
     record: &Record<'_>,
     fields: &[Field],
-    values: &mut Extracted,
+    values: &mut ExtractedValues,
 ) -> Result<(), MaxMindDbError> {
     for (name, path) in fields {
         let text = record.decode_path::<&str>(path)?;
@@ -325,7 +325,7 @@ mod tests {
         let path = file.path().display();
         let text = format!("db = \"{path}\"\nsource = \"ip\"\n{arguments}");
         let stage = decode::<GeoIpStage>(&text).unwrap().build().unwrap();
-        let mut line = Line::default();
+        let mut line = PipelineLine::default();
         line.extracted.set_text("ip", address);
         assert!(stage.apply(&mut line));
         line.extracted.remove("ip");

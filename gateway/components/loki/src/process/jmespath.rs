@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value as Json};
 
-use functions::Argument;
+use functions::FunctionArgument;
 
 /// Maximum nesting depth of an expression.
 const DEPTH_MAX: usize = 64;
@@ -25,10 +25,10 @@ pub(super) enum PathError {
 
 /// A compiled expression.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Path(Node);
+pub(super) struct JmesPath(JmesPathNode);
 
 #[derive(Clone, Debug, PartialEq)]
-enum Node {
+enum JmesPathNode {
     Current,
     Literal(Json),
     Member(String),
@@ -57,7 +57,7 @@ enum Node {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Token {
+enum JmesPathToken {
     Name(String),
     Quoted(String),
     Literal(Json),
@@ -74,7 +74,7 @@ const OPERATORS: [&str; 32] = [
 const QUOTING_HINT: &str = "field names with characters other than letters, digits and _ must be quoted, as in \
      \"\\\"user-agent\\\"\"";
 
-impl Path {
+impl JmesPath {
     /// Compiles an expression.
     ///
     /// # Errors
@@ -84,7 +84,7 @@ impl Path {
             expression: text.to_owned(),
             reason: error,
         })?;
-        let mut parser = Parser {
+        let mut parser = JmesPathParser {
             tokens,
             at: 0,
             depth: 0,
@@ -148,7 +148,7 @@ impl Path {
     }
 }
 
-fn tokens(text: &str) -> Result<Vec<Token>, String> {
+fn tokens(text: &str) -> Result<Vec<JmesPathToken>, String> {
     let mut tokens = Vec::new();
     let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
@@ -157,13 +157,15 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
                 let is_part =
                     |character: &char| character.is_ascii_alphanumeric() || *character == '_';
                 let length = rest.chars().take_while(is_part).count();
-                tokens.push(Token::Name(rest[..length].to_owned()));
+                tokens.push(JmesPathToken::Name(rest[..length].to_owned()));
                 length
             }
             '0'..='9' | '-' if first != '-' || is_number(&rest[1..]) => {
                 let digits = rest.bytes().skip(1).take_while(u8::is_ascii_digit).count();
                 let number = rest[..=digits].parse();
-                tokens.push(Token::Number(number.map_err(|_| "number is too large")?));
+                tokens.push(JmesPathToken::Number(
+                    number.map_err(|_| "number is too large")?,
+                ));
                 digits + 1
             }
             '"' | '\'' | '`' => {
@@ -172,13 +174,13 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
                 tokens.push(match first {
                     '"' => {
                         let text = serde_json::from_str(&rest[..=end]);
-                        Token::Quoted(text.map_err(|error| error.to_string())?)
+                        JmesPathToken::Quoted(text.map_err(|error| error.to_string())?)
                     }
-                    '\'' => Token::Literal(inner.replace("\\'", "'").into()),
+                    '\'' => JmesPathToken::Literal(inner.replace("\\'", "'").into()),
                     _ => {
                         let inner = inner.replace("\\`", "`");
                         let json = serde_json::from_str(&inner);
-                        Token::Literal(json.unwrap_or_else(|_| Json::from(inner.trim())))
+                        JmesPathToken::Literal(json.unwrap_or_else(|_| Json::from(inner.trim())))
                     }
                 });
                 end + 1
@@ -187,7 +189,7 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
                 let sign = OPERATORS.iter().find(|sign| rest.starts_with(*sign));
                 let sign =
                     sign.ok_or_else(|| format!("unexpected character {first:?}; {QUOTING_HINT}"))?;
-                tokens.push(Token::Sign(sign));
+                tokens.push(JmesPathToken::Sign(sign));
                 sign.len()
             }
         };
@@ -210,24 +212,24 @@ fn closing(text: &str, quote: char) -> Option<usize> {
     })
 }
 
-struct Parser {
-    tokens: Vec<Token>,
+struct JmesPathParser {
+    tokens: Vec<JmesPathToken>,
     at: usize,
     depth: usize,
 }
 
 /// Left binding power of a token.
-fn binding_power(token: &Token) -> u8 {
+fn binding_power(token: &JmesPathToken) -> u8 {
     match token {
-        Token::Sign("|") => 1,
-        Token::Sign("||") => 2,
-        Token::Sign("&&") => 3,
-        Token::Sign("==" | "!=" | "<" | "<=" | ">" | ">=") => 5,
-        Token::Sign("[]") => 9,
-        Token::Sign("[?") => 21,
-        Token::Sign(".") => 40,
-        Token::Sign("[") => 55,
-        Token::Sign(sign) => arithmetic_power(sign).unwrap_or_default(),
+        JmesPathToken::Sign("|") => 1,
+        JmesPathToken::Sign("||") => 2,
+        JmesPathToken::Sign("&&") => 3,
+        JmesPathToken::Sign("==" | "!=" | "<" | "<=" | ">" | ">=") => 5,
+        JmesPathToken::Sign("[]") => 9,
+        JmesPathToken::Sign("[?") => 21,
+        JmesPathToken::Sign(".") => 40,
+        JmesPathToken::Sign("[") => 55,
+        JmesPathToken::Sign(sign) => arithmetic_power(sign).unwrap_or_default(),
         _ => 0,
     }
 }
@@ -245,32 +247,32 @@ fn arithmetic_power(sign: &str) -> Option<u8> {
 /// Tokens with less binding power than this end a projection.
 const PROJECTION: u8 = 10;
 
-impl Parser {
-    fn peek(&self) -> Option<&Token> {
+impl JmesPathParser {
+    fn peek(&self) -> Option<&JmesPathToken> {
         self.tokens.get(self.at)
     }
 
-    fn next(&mut self) -> Result<Token, String> {
+    fn next(&mut self) -> Result<JmesPathToken, String> {
         let token = self.peek().cloned().ok_or("unexpected end of expression")?;
         self.at += 1;
         Ok(token)
     }
 
-    fn take(&mut self, sign: &'static str) -> bool {
-        let is_next = self.peek() == Some(&Token::Sign(sign));
+    fn consume(&mut self, sign: &'static str) -> bool {
+        let is_next = self.peek() == Some(&JmesPathToken::Sign(sign));
         self.at += usize::from(is_next);
         is_next
     }
 
     fn expect(&mut self, sign: &'static str) -> Result<(), String> {
-        if self.take(sign) {
+        if self.consume(sign) {
             Ok(())
         } else {
             Err(format!("expected {sign}"))
         }
     }
 
-    fn expression(&mut self, least: u8) -> Result<Node, String> {
+    fn expression(&mut self, least: u8) -> Result<JmesPathNode, String> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err(format!(
@@ -288,110 +290,132 @@ impl Parser {
         Ok(left)
     }
 
-    fn first(&mut self) -> Result<Node, String> {
+    fn first(&mut self) -> Result<JmesPathNode, String> {
         match self.next()? {
-            Token::Name(name) if self.take("(") => self.call(&name),
-            Token::Sign("&") => Ok(Node::By(Box::new(self.expression(0)?))),
-            Token::Name(name) | Token::Quoted(name) => Ok(Node::Member(name)),
-            Token::Literal(json) => Ok(Node::Literal(json)),
-            Token::Sign("@") => Ok(Node::Current),
-            Token::Sign("!") => Ok(Node::Not(Box::new(self.expression(45)?))),
-            Token::Sign(sign @ ("+" | "-" | "\u{2212}")) => {
-                let zero = Box::new(Node::Literal(0.into()));
-                Ok(Node::Compute(sign, zero, Box::new(self.expression(6)?)))
+            JmesPathToken::Name(name) if self.consume("(") => self.call(&name),
+            JmesPathToken::Sign("&") => Ok(JmesPathNode::By(Box::new(self.expression(0)?))),
+            JmesPathToken::Name(name) | JmesPathToken::Quoted(name) => {
+                Ok(JmesPathNode::Member(name))
             }
-            Token::Sign("(") => {
+            JmesPathToken::Literal(json) => Ok(JmesPathNode::Literal(json)),
+            JmesPathToken::Sign("@") => Ok(JmesPathNode::Current),
+            JmesPathToken::Sign("!") => Ok(JmesPathNode::Not(Box::new(self.expression(45)?))),
+            JmesPathToken::Sign(sign @ ("+" | "-" | "\u{2212}")) => {
+                let zero = Box::new(JmesPathNode::Literal(0.into()));
+                Ok(JmesPathNode::Compute(
+                    sign,
+                    zero,
+                    Box::new(self.expression(6)?),
+                ))
+            }
+            JmesPathToken::Sign("(") => {
                 let inner = self.expression(0)?;
                 self.expect(")")?;
                 Ok(inner)
             }
-            Token::Sign("*") => self.projection(|right| Node::Values(Node::here(), right)),
-            Token::Sign("[]") => {
-                self.projection(|right| Node::Each(Box::new(Node::Flatten(Node::here())), right))
+            JmesPathToken::Sign("*") => {
+                self.projection(|right| JmesPathNode::Values(JmesPathNode::here(), right))
             }
-            Token::Sign("[?") => self.filter(Node::Current),
-            Token::Sign("[") => match self.peek() {
-                Some(Token::Number(_) | Token::Sign(":" | "*")) => self.bracket(Node::Current),
+            JmesPathToken::Sign("[]") => self.projection(|right| {
+                JmesPathNode::Each(Box::new(JmesPathNode::Flatten(JmesPathNode::here())), right)
+            }),
+            JmesPathToken::Sign("[?") => self.filter(JmesPathNode::Current),
+            JmesPathToken::Sign("[") => match self.peek() {
+                Some(JmesPathToken::Number(_) | JmesPathToken::Sign(":" | "*")) => {
+                    self.bracket(JmesPathNode::Current)
+                }
                 _ => self.list(),
             },
-            Token::Sign("{") => self.object(),
+            JmesPathToken::Sign("{") => self.object(),
             token => Err(format!("unexpected token {token:?}")),
         }
     }
 
-    fn parse_infix(&mut self, left: Node, token: &Token) -> Result<Node, String> {
+    fn parse_infix(
+        &mut self,
+        left: JmesPathNode,
+        token: &JmesPathToken,
+    ) -> Result<JmesPathNode, String> {
         let left = Box::new(left);
-        if let Token::Sign(sign) = token
+        if let JmesPathToken::Sign(sign) = token
             && let Some(binding_power) = arithmetic_power(sign)
         {
             let right = Box::new(self.expression(binding_power)?);
-            return Ok(Node::Compute(sign, left, right));
+            return Ok(JmesPathNode::Compute(sign, left, right));
         }
         match token {
-            Token::Sign("|") => Ok(Node::Then(left, Box::new(self.expression(1)?))),
-            Token::Sign("||") => Ok(Node::Or(left, Box::new(self.expression(2)?))),
-            Token::Sign("&&") => Ok(Node::And(left, Box::new(self.expression(3)?))),
-            Token::Sign(sign @ ("==" | "!=" | "<" | "<=" | ">" | ">=")) => {
-                Ok(Node::Compare(sign, left, Box::new(self.expression(5)?)))
+            JmesPathToken::Sign("|") => Ok(JmesPathNode::Then(left, Box::new(self.expression(1)?))),
+            JmesPathToken::Sign("||") => Ok(JmesPathNode::Or(left, Box::new(self.expression(2)?))),
+            JmesPathToken::Sign("&&") => Ok(JmesPathNode::And(left, Box::new(self.expression(3)?))),
+            JmesPathToken::Sign(sign @ ("==" | "!=" | "<" | "<=" | ">" | ">=")) => Ok(
+                JmesPathNode::Compare(sign, left, Box::new(self.expression(5)?)),
+            ),
+            JmesPathToken::Sign(".") if self.consume("*") => {
+                self.projection(|right| JmesPathNode::Values(left, right))
             }
-            Token::Sign(".") if self.take("*") => {
-                self.projection(|right| Node::Values(left, right))
-            }
-            Token::Sign(".") => {
+            JmesPathToken::Sign(".") => {
                 let right = match self.next()? {
-                    Token::Name(name) if self.take("(") => self.call(&name)?,
-                    Token::Name(name) | Token::Quoted(name) => Node::Member(name),
-                    Token::Sign("[") => self.list()?,
-                    Token::Sign("{") => self.object()?,
+                    JmesPathToken::Name(name) if self.consume("(") => self.call(&name)?,
+                    JmesPathToken::Name(name) | JmesPathToken::Quoted(name) => {
+                        JmesPathNode::Member(name)
+                    }
+                    JmesPathToken::Sign("[") => self.list()?,
+                    JmesPathToken::Sign("{") => self.object()?,
                     token => return Err(format!("unexpected token {token:?} after a dot")),
                 };
-                Ok(Node::Then(left, Box::new(right)))
+                Ok(JmesPathNode::Then(left, Box::new(right)))
             }
-            Token::Sign("[]") => {
-                self.projection(|right| Node::Each(Box::new(Node::Flatten(left)), right))
-            }
-            Token::Sign("[?") => self.filter(*left),
+            JmesPathToken::Sign("[]") => self.projection(|right| {
+                JmesPathNode::Each(Box::new(JmesPathNode::Flatten(left)), right)
+            }),
+            JmesPathToken::Sign("[?") => self.filter(*left),
             _ => self.bracket(*left),
         }
     }
 
     /// Parses an index, slice or wildcard in brackets.
-    fn bracket(&mut self, left: Node) -> Result<Node, String> {
-        if self.take("*") {
+    fn bracket(&mut self, left: JmesPathNode) -> Result<JmesPathNode, String> {
+        if self.consume("*") {
             self.expect("]")?;
-            return self.projection(|right| Node::Each(Box::new(left), right));
+            return self.projection(|right| JmesPathNode::Each(Box::new(left), right));
         }
         let mut numbers = [None; 3];
         let mut colons = 0;
         loop {
             match self.next()? {
-                Token::Number(number) => numbers[colons] = Some(number),
-                Token::Sign(":") if colons < 2 => colons += 1,
-                Token::Sign("]") => break,
+                JmesPathToken::Number(number) => numbers[colons] = Some(number),
+                JmesPathToken::Sign(":") if colons < 2 => colons += 1,
+                JmesPathToken::Sign("]") => break,
                 token => return Err(format!("unexpected token {token:?} in brackets")),
             }
         }
         let inner = match (colons, numbers) {
             (0, [Some(index), ..]) => {
-                return Ok(Node::Then(Box::new(left), Box::new(Node::Index(index))));
+                return Ok(JmesPathNode::Then(
+                    Box::new(left),
+                    Box::new(JmesPathNode::Index(index)),
+                ));
             }
             (0, _) => return Err("empty brackets".to_owned()),
             (_, [_, _, Some(0)]) => return Err("slice step must not be 0".to_owned()),
-            (_, [start, end, step]) => Node::Slice(start, end, step.unwrap_or(1)),
+            (_, [start, end, step]) => JmesPathNode::Slice(start, end, step.unwrap_or(1)),
         };
-        let sliced = Node::Then(Box::new(left), Box::new(inner));
-        self.projection(|right| Node::Each(Box::new(sliced), right))
+        let sliced = JmesPathNode::Then(Box::new(left), Box::new(inner));
+        self.projection(|right| JmesPathNode::Each(Box::new(sliced), right))
     }
 
-    fn filter(&mut self, left: Node) -> Result<Node, String> {
+    fn filter(&mut self, left: JmesPathNode) -> Result<JmesPathNode, String> {
         let condition = Box::new(self.expression(0)?);
         self.expect("]")?;
-        self.projection(|right| Node::Filter(Box::new(left), condition, right))
+        self.projection(|right| JmesPathNode::Filter(Box::new(left), condition, right))
     }
 
     /// Parses the right side of a projection.
-    fn projection(&mut self, make: impl FnOnce(Box<Node>) -> Node) -> Result<Node, String> {
-        let mut right = Node::Current;
+    fn projection(
+        &mut self,
+        make: impl FnOnce(Box<JmesPathNode>) -> JmesPathNode,
+    ) -> Result<JmesPathNode, String> {
+        let mut right = JmesPathNode::Current;
         while let Some(token) = self.peek().cloned()
             && binding_power(&token) >= PROJECTION
         {
@@ -401,47 +425,47 @@ impl Parser {
         Ok(make(Box::new(right)))
     }
 
-    fn call(&mut self, name: &str) -> Result<Node, String> {
+    fn call(&mut self, name: &str) -> Result<JmesPathNode, String> {
         let mut arguments = Vec::new();
-        while !self.take(")") {
+        while !self.consume(")") {
             arguments.push(self.expression(0)?);
-            if !self.take(",") {
+            if !self.consume(",") {
                 self.expect(")")?;
                 break;
             }
         }
         let name = functions::find(name, arguments.len()).map_err(|error| error.to_string())?;
-        Ok(Node::Call(name, arguments))
+        Ok(JmesPathNode::Call(name, arguments))
     }
 
-    fn list(&mut self) -> Result<Node, String> {
+    fn list(&mut self) -> Result<JmesPathNode, String> {
         let mut nodes = Vec::new();
         loop {
             nodes.push(self.expression(0)?);
-            if !self.take(",") {
+            if !self.consume(",") {
                 self.expect("]")?;
-                return Ok(Node::List(nodes));
+                return Ok(JmesPathNode::List(nodes));
             }
         }
     }
 
-    fn object(&mut self) -> Result<Node, String> {
+    fn object(&mut self) -> Result<JmesPathNode, String> {
         let mut members = Vec::new();
         loop {
-            let (Token::Name(name) | Token::Quoted(name)) = self.next()? else {
+            let (JmesPathToken::Name(name) | JmesPathToken::Quoted(name)) = self.next()? else {
                 return Err("expected a name in braces".to_owned());
             };
             self.expect(":")?;
             members.push((name, self.expression(0)?));
-            if !self.take(",") {
+            if !self.consume(",") {
                 self.expect("}")?;
-                return Ok(Node::Object(members));
+                return Ok(JmesPathNode::Object(members));
             }
         }
     }
 }
 
-impl Node {
+impl JmesPathNode {
     fn here() -> Box<Self> {
         Box::new(Self::Current)
     }
@@ -522,8 +546,8 @@ impl Node {
             }
             Self::Call(name, arguments) => {
                 let arguments = arguments.iter().map(|node| match node {
-                    Self::By(inner) => Some(Argument::By(inner)),
-                    node => node.eval(data).map(Argument::Value),
+                    Self::By(inner) => Some(FunctionArgument::By(inner)),
+                    node => node.eval(data).map(FunctionArgument::Value),
                 });
                 functions::call(name, &arguments.collect::<Option<Vec<_>>>()?)?
             }
@@ -533,7 +557,7 @@ impl Node {
     }
 }
 
-fn project<'d>(items: impl Iterator<Item = &'d Json>, right: &Node) -> Option<Json> {
+fn project<'d>(items: impl Iterator<Item = &'d Json>, right: &JmesPathNode) -> Option<Json> {
     let found = items.map(|item| right.eval(item));
     let found = found.filter(|found| found.as_ref().is_none_or(|found| !found.is_null()));
     found.collect::<Option<_>>().map(Json::Array)
@@ -674,7 +698,7 @@ mod tests {
             ("l[1].v[0:2]", "\"tw\""),
             ("l[1].v[::-1]", "\"owt\""),
         ] {
-            let found = Path::new(expression).unwrap().search(&data).unwrap();
+            let found = JmesPath::new(expression).unwrap().search(&data).unwrap();
             assert_eq!(found.to_string(), expected, "{expression}");
         }
     }
@@ -754,7 +778,7 @@ mod tests {
             ),
             ("zip(n, t)[0]", r#"[3,"b"]"#),
         ] {
-            let found = Path::new(expression).unwrap().search(&data);
+            let found = JmesPath::new(expression).unwrap().search(&data);
             assert_eq!(
                 found.map(|found| found.to_string()).as_deref(),
                 Some(expected),
@@ -770,7 +794,7 @@ mod tests {
             "&n",
         ] {
             assert_eq!(
-                Path::new(expression).unwrap().search(&data),
+                JmesPath::new(expression).unwrap().search(&data),
                 None,
                 "{expression}"
             );
@@ -796,11 +820,11 @@ mod tests {
             ("\"a", "unterminated quote"),
             ("a[0:1:0]", "step"),
         ] {
-            let error = Path::new(expression).unwrap_err().to_string();
+            let error = JmesPath::new(expression).unwrap_err().to_string();
             assert!(error.contains(words), "{expression}: {error}");
         }
         assert!(
-            Path::new(&"!".repeat(100))
+            JmesPath::new(&"!".repeat(100))
                 .unwrap_err()
                 .to_string()
                 .contains("nested")

@@ -8,8 +8,8 @@ use regex::Regex;
 use serde_json::{Map, Value as Json};
 
 use super::{
-    jmespath::Path,
-    line::{Line, Value},
+    jmespath::JmesPath,
+    line::{ExtractedValue, PipelineLine},
     stage::{LineStage, pattern},
 };
 
@@ -33,9 +33,9 @@ pub struct JsonStage {
     source: Option<String>,
 }
 
-pub(super) struct Stage {
+pub(super) struct JsonExtractor {
     drop_malformed: bool,
-    expressions: Vec<(String, Path)>,
+    expressions: Vec<(String, JmesPath)>,
     regex: Option<Regex>,
     source: Option<String>,
 }
@@ -54,15 +54,15 @@ impl JsonStage {
     }
 
     fn warnings(&self) -> Option<(&'static str, String)> {
-        Path::dash_warning(&self.expressions).map(|why| ("expressions", why))
+        JmesPath::dash_warning(&self.expressions).map(|why| ("expressions", why))
     }
 
     /// # Errors
     /// Fails if an expression is invalid.
-    pub(super) fn build(&self) -> Result<Stage, ComponentError> {
-        Ok(Stage {
+    pub(super) fn build(&self) -> Result<JsonExtractor, ComponentError> {
+        Ok(JsonExtractor {
             drop_malformed: self.drop_malformed,
-            expressions: Path::named(&self.expressions)?,
+            expressions: JmesPath::named(&self.expressions)?,
             regex: match self.regex.as_str() {
                 "" => None,
                 regex => Some(pattern("regex", regex)?),
@@ -72,8 +72,8 @@ impl JsonStage {
     }
 }
 
-impl LineStage for Stage {
-    fn apply(&self, line: &mut Line) -> bool {
+impl LineStage for JsonExtractor {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let Some(text) = line.text(self.source.as_deref()) else {
             return true;
         };
@@ -101,16 +101,16 @@ impl LineStage for Stage {
 }
 
 /// Converts JSON to an extracted value. Arrays and objects become JSON strings.
-pub(super) fn simple(json: &Json) -> Value {
+pub(super) fn simple(json: &Json) -> ExtractedValue {
     match json {
-        Json::Null => Value::Null,
-        Json::Bool(bool) => Value::Bool(*bool),
+        Json::Null => ExtractedValue::Null,
+        Json::Bool(bool) => ExtractedValue::Bool(*bool),
         Json::Number(number) => match (number.as_i64(), number.as_u64()) {
-            (Some(number), _) => Value::Integer(number.into()),
-            (_, Some(number)) => Value::Integer(number.into()),
-            _ => Value::Number(number.as_f64().unwrap_or_default()),
+            (Some(number), _) => ExtractedValue::Integer(number.into()),
+            (_, Some(number)) => ExtractedValue::Integer(number.into()),
+            _ => ExtractedValue::Number(number.as_f64().unwrap_or_default()),
         },
-        Json::String(text) => Value::Text(text.clone()),
-        other => Value::Text(go_json::write(other)),
+        Json::String(text) => ExtractedValue::Text(text.clone()),
+        other => ExtractedValue::Text(go_json::write(other)),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{super::labels::TENANT, line::Line, stage::LineStage};
+use super::{super::labels::TENANT, line::PipelineLine, stage::LineStage};
 use common::ArgumentError;
 
 /// Sets labels from extracted values.
@@ -107,7 +107,7 @@ impl LabelsStage {
 }
 
 impl LineStage for LabelsStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         for (name, source) in &self.values {
             let source = source.as_deref().filter(|source| !source.is_empty());
             let source = source.unwrap_or(name);
@@ -134,7 +134,7 @@ impl StaticLabelsStage {
 }
 
 impl LineStage for StaticLabelsStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         for (name, value) in &self.values {
             if let Some(value) = value.as_deref().filter(|value| !value.is_empty()) {
                 line.set_label(name, value);
@@ -151,7 +151,7 @@ impl LabelDropStage {
 }
 
 impl LineStage for LabelDropStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         line.retain_labels(|name| !self.values.iter().any(|dropped| dropped == name));
         true
     }
@@ -164,7 +164,7 @@ impl LabelKeepStage {
 }
 
 impl LineStage for LabelKeepStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         line.retain_labels(|name| self.values.iter().any(|kept| kept == name));
         true
     }
@@ -188,7 +188,7 @@ impl TenantStage {
 }
 
 impl LineStage for TenantStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let tenant = if !self.source.is_empty() {
             line.extracted
                 .text(&self.source)

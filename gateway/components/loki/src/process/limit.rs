@@ -11,8 +11,8 @@ use engine::batch::{Refusal, RefusalKind};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    line::Line,
-    stage::{DropReason, DropsByLabel, PipelinePass, Stage, StageBuilder},
+    line::PipelineLine,
+    stage::{DropReason, DropsByLabel, PipelinePass, PipelineStage, StageBuilder},
 };
 
 /// Lower bound of `max_distinct_labels`. Matches Alloy.
@@ -63,8 +63,8 @@ impl LimitStage {
         Ok(())
     }
 
-    pub(super) fn build(&self, builder: &mut StageBuilder) -> Box<dyn Stage> {
-        let rate = Rate {
+    pub(super) fn build(&self, builder: &mut StageBuilder) -> Box<dyn PipelineStage> {
+        let rate = LineRate {
             lines_per_second: self.rate,
             #[expect(clippy::cast_precision_loss, reason = "a number of lines")]
             burst: self.burst as f64,
@@ -90,7 +90,7 @@ impl LimitStage {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Rate {
+struct LineRate {
     lines_per_second: f64,
     burst: f64,
 }
@@ -102,7 +102,7 @@ struct TokenBucket {
     at: Instant,
 }
 
-impl Rate {
+impl LineRate {
     fn full(self) -> TokenBucket {
         TokenBucket {
             left: self.burst,
@@ -123,7 +123,7 @@ impl Rate {
 
 /// A rate limit that drops lines.
 struct DroppingLimit {
-    rate: Rate,
+    rate: LineRate,
     /// The label to limit by, and its drop counters.
     label: Option<(String, Arc<DropsByLabel>)>,
     labels_max: usize,
@@ -150,8 +150,8 @@ impl DroppingLimit {
     }
 }
 
-impl Stage for DroppingLimit {
-    fn run(&self, mut lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
+impl PipelineStage for DroppingLimit {
+    fn run(&self, mut lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let before = lines.len();
         let mut values: BTreeMap<String, u64> = BTreeMap::new();
         lines.retain(|line| match &self.label {
@@ -181,7 +181,7 @@ impl Stage for DroppingLimit {
 /// A rate limit that delays senders.
 #[derive(Debug)]
 pub(super) struct BlockingLimit {
-    rate: Rate,
+    rate: LineRate,
     bucket: Mutex<TokenBucket>,
 }
 
@@ -223,8 +223,8 @@ impl BlockingLimit {
     }
 }
 
-impl Stage for Arc<BlockingLimit> {
-    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
+impl PipelineStage for Arc<BlockingLimit> {
+    fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let (limit, passed) = (self.clone(), lines.len());
         pass.effects.then(move || limit.pass(passed));
         lines
@@ -237,7 +237,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn senders_are_throttled_to_the_rate() {
-        let rate = Rate {
+        let rate = LineRate {
             lines_per_second: 10.0,
             burst: 5.0,
         };
@@ -264,7 +264,7 @@ mod tests {
         );
         sleep(retry_after).await;
         limit.open().await.unwrap();
-        let rate = Rate {
+        let rate = LineRate {
             lines_per_second: 1e-18,
             burst: 1.0,
         };

@@ -9,12 +9,12 @@ use super::sets::LabelSets;
 
 /// An entry being processed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Line {
+pub(super) struct PipelineLine {
     /// Shared between lines with the same labels.
     pub(super) labels: Arc<Labels>,
     sets: Rc<LabelSets>,
     pub(super) entry: Entry,
-    pub(super) extracted: Extracted,
+    pub(super) extracted: ExtractedValues,
     /// Sequence number of the line, or of the first line if it was joined.
     pub(super) origin: usize,
     /// Sequence numbers of the lines that were joined into this one.
@@ -27,12 +27,12 @@ pub(super) struct LineHeader {
     labels: Arc<Labels>,
     timestamp_nanoseconds: i64,
     metadata: Vec<(String, String)>,
-    extracted: Extracted,
+    extracted: ExtractedValues,
 }
 
 /// A value that a stage extracted.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Value {
+pub(super) enum ExtractedValue {
     /// JSON null, which has no string form.
     Null,
     Bool(bool),
@@ -44,14 +44,14 @@ pub(super) enum Value {
 
 /// The extracted values of a line, by name.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Extracted {
+pub(super) struct ExtractedValues {
     /// Values shared by all lines of a stream. Empty once the line has its own copy.
-    shared: Arc<[(String, Value)]>,
+    shared: Arc<[(String, ExtractedValue)]>,
     /// A map, because the author of a log line controls the number of keys.
-    own: IndexMap<String, Value>,
+    own: IndexMap<String, ExtractedValue>,
 }
 
-impl Line {
+impl PipelineLine {
     /// Converts a stream's entries to lines numbered from `origin`. The stream's labels are the
     /// initial extracted values.
     pub(super) fn of<'s>(
@@ -61,7 +61,8 @@ impl Line {
     ) -> impl Iterator<Item = Self> + 's {
         let labels = sets.share(stream.labels.clone());
         let values = labels.iter();
-        let values = values.map(|(name, value)| (name.to_owned(), Value::Text(value.to_owned())));
+        let values =
+            values.map(|(name, value)| (name.to_owned(), ExtractedValue::Text(value.to_owned())));
         let (shared, sets): (Arc<[_]>, _) = (values.collect(), sets.clone());
         (origin..)
             .zip(&stream.entries)
@@ -69,7 +70,7 @@ impl Line {
                 labels: labels.clone(),
                 sets: sets.clone(),
                 entry: entry.clone(),
-                extracted: Extracted {
+                extracted: ExtractedValues {
                     shared: shared.clone(),
                     own: IndexMap::new(),
                 },
@@ -137,13 +138,18 @@ impl Line {
 
 impl LineHeader {
     /// Builds the line that results from joining the lines `joined`.
-    pub(super) fn line(&self, text: String, joined: Vec<usize>, sets: &Rc<LabelSets>) -> Line {
+    pub(super) fn line(
+        &self,
+        text: String,
+        joined: Vec<usize>,
+        sets: &Rc<LabelSets>,
+    ) -> PipelineLine {
         let entry = Entry {
             timestamp_nanoseconds: self.timestamp_nanoseconds,
             line: text,
             metadata: self.metadata.clone(),
         };
-        Line {
+        PipelineLine {
             labels: self.labels.clone(),
             sets: sets.clone(),
             entry,
@@ -154,7 +160,7 @@ impl LineHeader {
     }
 }
 
-impl Value {
+impl ExtractedValue {
     /// Converts to a string. Null has no string form.
     pub(super) fn text(&self) -> Option<Cow<'_, str>> {
         match self {
@@ -168,7 +174,7 @@ impl Value {
     }
 }
 
-impl Value {
+impl ExtractedValue {
     /// Converts to a number. Strings are parsed as numbers, or as durations in seconds.
     pub(super) fn number(&self) -> Option<f64> {
         match self {
@@ -185,8 +191,8 @@ impl Value {
     }
 }
 
-impl Extracted {
-    pub(super) fn get(&self, name: &str) -> Option<&Value> {
+impl ExtractedValues {
+    pub(super) fn get(&self, name: &str) -> Option<&ExtractedValue> {
         let shared = self.shared.iter().find(|(found, _)| found == name);
         shared
             .map(|(_, value)| value)
@@ -199,7 +205,7 @@ impl Extracted {
     }
 
     /// Sets a value, replacing any existing one.
-    pub(super) fn set(&mut self, name: &str, value: Value) {
+    pub(super) fn set(&mut self, name: &str, value: ExtractedValue) {
         match self.shared.iter().find(|(found, _)| found == name) {
             Some((_, present)) if *present == value => return,
             Some(_) => self.unshare(),
@@ -209,7 +215,7 @@ impl Extracted {
     }
 
     pub(super) fn set_text(&mut self, name: &str, text: impl Into<String>) {
-        self.set(name, Value::Text(text.into()));
+        self.set(name, ExtractedValue::Text(text.into()));
     }
 
     pub(super) fn remove(&mut self, name: &str) {
@@ -220,13 +226,13 @@ impl Extracted {
     }
 
     /// Iterates in insertion order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Value)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &ExtractedValue)> {
         let shared = self.shared.iter().map(|(name, value)| (name, value));
         let all = shared.chain(&self.own);
         all.map(|(name, value)| (name.as_str(), value))
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&str, &mut Value)> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&str, &mut ExtractedValue)> {
         self.unshare();
         self.own
             .iter_mut()

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use regex::Regex;
 
-use common::{ArgumentError, logfmt::Pairs};
+use common::{ArgumentError, logfmt::LogfmtPairs};
 use engine::graph::ComponentError;
 
 use super::{
-    line::Line,
+    line::PipelineLine,
     stage::{LineStage, pattern},
 };
 
@@ -27,7 +27,7 @@ pub struct LogfmtStage {
     source: String,
 }
 
-pub(super) struct Stage {
+pub(super) struct LogfmtExtractor {
     /// Pairs of logfmt key and extracted value name.
     names: Vec<(String, String)>,
     regex: Option<Regex>,
@@ -46,12 +46,12 @@ impl LogfmtStage {
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self) -> Result<Stage, ComponentError> {
+    pub(super) fn build(&self) -> Result<LogfmtExtractor, ComponentError> {
         let names = self.mapping.iter().map(|(name, key)| {
             let key = if key.is_empty() { name } else { key };
             (key.clone(), name.clone())
         });
-        Ok(Stage {
+        Ok(LogfmtExtractor {
             names: names.collect(),
             regex: match self.regex.as_str() {
                 "" => None,
@@ -62,10 +62,10 @@ impl LogfmtStage {
     }
 }
 
-impl LineStage for Stage {
-    fn apply(&self, line: &mut Line) -> bool {
+impl LineStage for LogfmtExtractor {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         line.read(self.source.as_deref(), |line, text| {
-            for (key, value) in Pairs::new(text) {
+            for (key, value) in LogfmtPairs::new(text) {
                 for (_, name) in self.names.iter().filter(|(wanted, _)| wanted == key) {
                     line.extracted.set_text(name, &*value);
                 }

@@ -1,14 +1,14 @@
 //! `stage.match`: applies stages to entries that match a LogQL selector.
 
 use common::ArgumentError;
-use engine::{batch::Labels, graph::ComponentError, relabel::Pattern};
+use engine::{batch::Labels, graph::ComponentError, relabel::RelabelPattern};
 use regex::Regex;
 
 use super::{
-    super::labels::Reader,
-    Pipeline, StageBlock,
-    line::Line,
-    stage::{DropReason, PipelinePass, Stage, StageBuilder, pattern},
+    super::labels::LabelTokenizer,
+    StageBlock, StagePipeline,
+    line::PipelineLine,
+    stage::{DropReason, PipelinePass, PipelineStage, StageBuilder, pattern},
 };
 
 /// Applies nested stages to, or drops, entries that match a selector.
@@ -16,8 +16,8 @@ use super::{
 #[arguments(validate = Self::check)]
 pub struct MatchStage {
     /// `keep` runs the nested stages on matching entries. `drop` drops matching entries.
-    #[attr(default = Action::Keep)]
-    action: Action,
+    #[attr(default = MatchAction::Keep)]
+    action: MatchAction,
     /// Value of the `reason` label in the dropped lines metric.
     #[attr(default = "match_stage")]
     drop_counter_reason: String,
@@ -34,7 +34,7 @@ pub struct MatchStage {
 
 /// What to do with matching entries.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Action {
+pub(super) enum MatchAction {
     /// Run the nested stages.
     #[keyword("keep", "")]
     Keep,
@@ -43,29 +43,29 @@ pub(super) enum Action {
     Drop,
 }
 
-pub(super) struct Match {
-    selector: Selector,
+pub(super) struct ConditionalPipeline {
+    selector: LogSelector,
     /// `None` if matching entries are dropped.
-    pipeline: Option<Pipeline>,
+    pipeline: Option<StagePipeline>,
     reason: DropReason,
 }
 
 impl MatchStage {
     fn check(&self) -> Result<(), ArgumentError> {
         match (self.action, self.stages.is_empty()) {
-            (Action::Keep, true) => {
+            (MatchAction::Keep, true) => {
                 return Err(ArgumentError::new(
                     "action",
                     "is \"keep\", which requires at least one stage",
                 ));
             }
-            (Action::Drop, false) => {
+            (MatchAction::Drop, false) => {
                 let reason = "is \"drop\", which does not allow nested stages";
                 return Err(ArgumentError::new("action", reason));
             }
             _ => {}
         }
-        let selector = Selector::new(&self.selector);
+        let selector = LogSelector::new(&self.selector);
         selector
             .map(drop)
             .map_err(|error| ArgumentError::new("selector", error))
@@ -73,24 +73,27 @@ impl MatchStage {
 
     /// # Errors
     /// Fails if the selector or a nested stage is invalid.
-    pub(super) fn build(&self, builder: &mut StageBuilder) -> Result<Match, ComponentError> {
+    pub(super) fn build(
+        &self,
+        builder: &mut StageBuilder,
+    ) -> Result<ConditionalPipeline, ComponentError> {
         let reason = match self.drop_counter_reason.as_str() {
             "" => "match_stage",
             reason => reason,
         };
-        Ok(Match {
-            selector: Selector::new(&self.selector)?,
+        Ok(ConditionalPipeline {
+            selector: LogSelector::new(&self.selector)?,
             pipeline: match self.action {
-                Action::Keep => Some(Pipeline::new(&self.stages, builder)?),
-                Action::Drop => None,
+                MatchAction::Keep => Some(StagePipeline::new(&self.stages, builder)?),
+                MatchAction::Drop => None,
             },
             reason: builder.drops.of(reason),
         })
     }
 }
 
-impl Stage for Match {
-    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
+impl PipelineStage for ConditionalPipeline {
+    fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let (mut picked, mut others) = (Vec::new(), Vec::new());
         for line in lines {
             if self.selector.matches(&line.labels, &line.entry.line) {
@@ -122,7 +125,7 @@ impl Stage for Match {
 
 /// Label matchers and line filters.
 #[derive(Clone, Debug)]
-struct Selector {
+struct LogSelector {
     labels: Vec<(String, LabelMatcher)>,
     lines: Vec<LineFilter>,
 }
@@ -130,7 +133,7 @@ struct Selector {
 #[derive(Clone, Debug)]
 enum LabelMatcher {
     Is(String, bool),
-    Matches(Pattern, bool),
+    Matches(RelabelPattern, bool),
 }
 
 #[derive(Clone, Debug)]
@@ -139,31 +142,31 @@ enum LineFilter {
     Matches(Regex, bool),
 }
 
-impl Selector {
+impl LogSelector {
     fn new(text: &str) -> Result<Self, String> {
-        let mut reader = Reader::new(text);
+        let mut reader = LabelTokenizer::new(text);
         let selector = Self::read(&mut reader);
         selector.map_err(|error| format!("{text:?} at byte {}: {error}", reader.at()))
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, String> {
+    fn read(reader: &mut LabelTokenizer<'_>) -> Result<Self, String> {
         let mut labels = Vec::new();
         reader.expect("{")?;
-        while !reader.take("}") {
+        while !reader.consume("}") {
             let name = reader.name().ok_or("expected a label name")?.to_owned();
             let signs = ["=~", "!~", "!=", "="];
-            let sign = signs.into_iter().find(|sign| reader.take(sign));
+            let sign = signs.into_iter().find(|sign| reader.consume(sign));
             let sign = sign.ok_or("expected =, !=, =~ or !~")?;
             let value = reader.quoted()?.ok_or("expected a quoted value")?;
             let wanted = !sign.starts_with('!');
             let test = if sign.ends_with('~') {
-                let pattern = Pattern::new(&value).map_err(|error| error.to_string())?;
+                let pattern = RelabelPattern::new(&value).map_err(|error| error.to_string())?;
                 LabelMatcher::Matches(pattern, wanted)
             } else {
                 LabelMatcher::Is(value, wanted)
             };
             labels.push((name, test));
-            if !reader.take(",") {
+            if !reader.consume(",") {
                 reader.expect("}")?;
                 break;
             }
@@ -171,7 +174,7 @@ impl Selector {
         let mut lines = Vec::new();
         while !reader.is_done() {
             let signs = ["|=", "!=", "|~", "!~"];
-            let sign = signs.into_iter().find(|sign| reader.take(sign));
+            let sign = signs.into_iter().find(|sign| reader.consume(sign));
             let sign =
                 sign.ok_or("expected |=, !=, |~ or !~; other LogQL syntax is not supported")?;
             let value = reader.quoted()?.ok_or("expected a quoted string")?;
@@ -223,7 +226,7 @@ mod tests {
             (r#"{app="shop"}|~"e.r"!~"^a""#, "the err", true),
             (r#"{app="shop"} |~ "E.R""#, "err", false),
         ] {
-            let selector = Selector::new(selector).unwrap();
+            let selector = LogSelector::new(selector).unwrap();
             assert_eq!(
                 selector.matches(&labels, line),
                 expected,
@@ -241,7 +244,7 @@ mod tests {
             (r#"{app=~"("}"#, "missing closing )"),
             (r#"{app="x"} |= y"#, "quoted string"),
         ] {
-            let error = Selector::new(selector).unwrap_err();
+            let error = LogSelector::new(selector).unwrap_err();
             assert!(error.contains(words), "{selector}: {error}");
         }
     }

@@ -9,7 +9,7 @@ use regex::Regex;
 
 use super::{
     labels::{check_names, renamed},
-    line::Line,
+    line::PipelineLine,
     stage::{LineStage, pattern},
 };
 
@@ -36,7 +36,7 @@ pub struct StructuredMetadataDropStage {
     values: Vec<String>,
 }
 
-pub(super) struct Stage {
+pub(super) struct MetadataExtractor {
     values: Vec<(String, String)>,
     regex: Option<Regex>,
 }
@@ -51,8 +51,8 @@ impl StructuredMetadataStage {
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self) -> Result<Stage, ComponentError> {
-        Ok(Stage {
+    pub(super) fn build(&self) -> Result<MetadataExtractor, ComponentError> {
+        Ok(MetadataExtractor {
             values: renamed(&self.values),
             regex: match self.regex.as_str() {
                 "" => None,
@@ -63,7 +63,7 @@ impl StructuredMetadataStage {
 }
 
 /// Sets a structured metadata key, replacing any existing value.
-fn set(line: &mut Line, name: &str, value: String) {
+fn set(line: &mut PipelineLine, name: &str, value: String) {
     let pairs = &mut line.entry.metadata;
     match pairs.iter_mut().find(|(found, _)| found == name) {
         Some((_, present)) => *present = value,
@@ -72,7 +72,7 @@ fn set(line: &mut Line, name: &str, value: String) {
 }
 
 /// Sets many keys in linear time. The author of a log line controls their number.
-fn set_all(line: &mut Line, pairs: Vec<(String, String)>) {
+fn set_all(line: &mut PipelineLine, pairs: Vec<(String, String)>) {
     let metadata = &mut line.entry.metadata;
     let mut added: IndexMap<String, String> = pairs.into_iter().collect();
     let mut replaced = HashSet::new();
@@ -90,8 +90,8 @@ fn set_all(line: &mut Line, pairs: Vec<(String, String)>) {
     );
 }
 
-impl LineStage for Stage {
-    fn apply(&self, line: &mut Line) -> bool {
+impl LineStage for MetadataExtractor {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         for (name, source) in &self.values {
             if let Some(text) = line.extracted.text(source) {
                 let text = text.into_owned();
@@ -144,7 +144,7 @@ impl StructuredMetadataDropStage {
 }
 
 impl LineStage for StructuredMetadataDropStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let pairs = &mut line.entry.metadata;
         pairs.retain(|(name, _)| !self.values.contains(name));
         true

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::{
     super::labels::{INTERNAL, is_name, sanitize},
-    line::{Line, Value},
+    line::{ExtractedValue, PipelineLine},
     stage::{PipelinePass, StageBuilder},
 };
 
@@ -229,30 +229,30 @@ impl HistogramMetric {
 #[derive(Default)]
 pub(super) struct CustomMetrics {
     is_shown: OnceLock<()>,
-    metrics: Arc<Mutex<Metrics>>,
+    metrics: Arc<Mutex<MetricTable>>,
 }
 
 #[derive(Default)]
-struct Metrics {
-    by_name: BTreeMap<String, Metric>,
+struct MetricTable {
+    by_name: BTreeMap<String, CustomMetric>,
     series: usize,
 }
 
-struct Metric {
+struct CustomMetric {
     description: String,
-    kind: Kind,
+    kind: MetricKind,
     idle: Duration,
-    series: HashMap<Labels, Series>,
+    series: HashMap<Labels, CustomSeries>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Kind {
+enum MetricKind {
     Counter,
     Gauge,
     Histogram(Vec<f64>),
 }
 
-struct Series {
+struct CustomSeries {
     value: f64,
     count: u64,
     /// Count per bucket, including `+Inf`.
@@ -275,14 +275,14 @@ impl CustomMetrics {
         custom
     }
 
-    fn declare(&self, name: &str, description: &str, kind: Kind, idle: Duration) {
+    fn declare(&self, name: &str, description: &str, kind: MetricKind, idle: Duration) {
         let mut metrics = self.lock();
         let stays = metrics
             .by_name
             .get(name)
             .is_some_and(|metric| metric.kind == kind);
         if !stays {
-            let metric = Metric {
+            let metric = CustomMetric {
                 description: description.to_owned(),
                 kind,
                 idle,
@@ -305,11 +305,16 @@ impl CustomMetrics {
         metrics.series = left.sum();
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Metrics> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, MetricTable> {
         self.metrics.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, name: &str, labels: &Labels, change: impl FnOnce(&mut Series, &Kind)) {
+    fn change(
+        &self,
+        name: &str,
+        labels: &Labels,
+        change: impl FnOnce(&mut CustomSeries, &MetricKind),
+    ) {
         let labels = labels
             .iter()
             .filter(|(name, _)| !name.starts_with(INTERNAL));
@@ -317,7 +322,7 @@ impl CustomMetrics {
             .map(|(name, value)| (sanitize(name), value))
             .collect();
         let mut metrics = self.lock();
-        let Metrics { by_name, series } = &mut *metrics;
+        let MetricTable { by_name, series } = &mut *metrics;
         let Some(metric) = by_name.get_mut(name) else {
             return;
         };
@@ -328,11 +333,11 @@ impl CustomMetrics {
             *series += 1;
         }
         let ranges = match &metric.kind {
-            Kind::Histogram(buckets) => buckets.len() + 1,
+            MetricKind::Histogram(buckets) => buckets.len() + 1,
             _ => 0,
         };
         let now = Instant::now();
-        let found = metric.series.entry(labels).or_insert_with(|| Series {
+        let found = metric.series.entry(labels).or_insert_with(|| CustomSeries {
             value: 0.0,
             count: 0,
             ranges: vec![0; ranges],
@@ -347,10 +352,10 @@ impl CustomMetrics {
 #[derive(Debug)]
 struct CustomMetricsCollector {
     component_id: String,
-    metrics: Weak<Mutex<Metrics>>,
+    metrics: Weak<Mutex<MetricTable>>,
 }
 
-impl fmt::Debug for Metrics {
+impl fmt::Debug for MetricTable {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} metrics", self.by_name.len())
     }
@@ -373,10 +378,10 @@ impl Collector for CustomMetricsCollector {
             // The client library appends `_total` to counters, whereas Alloy exposes the name
             // unchanged.
             let (name, kind) = match (&metric.kind, name.strip_suffix("_total")) {
-                (Kind::Counter, Some(name)) => (name, MetricType::Counter),
-                (Kind::Counter, None) => (name.as_str(), MetricType::Unknown),
-                (Kind::Gauge, _) => (name.as_str(), MetricType::Gauge),
-                (Kind::Histogram(_), _) => (name.as_str(), MetricType::Histogram),
+                (MetricKind::Counter, Some(name)) => (name, MetricType::Counter),
+                (MetricKind::Counter, None) => (name.as_str(), MetricType::Unknown),
+                (MetricKind::Gauge, _) => (name.as_str(), MetricType::Gauge),
+                (MetricKind::Histogram(_), _) => (name.as_str(), MetricType::Histogram),
             };
             let mut family = encoder.encode_descriptor(name, &metric.description, None, kind)?;
             for (labels, series) in &metric.series {
@@ -384,10 +389,10 @@ impl Collector for CustomMetricsCollector {
                 pairs.extend(labels.iter().filter(|(name, _)| *name != "component_id"));
                 let mut row = family.encode_family(&pairs)?;
                 match (&metric.kind, kind) {
-                    (Kind::Counter, MetricType::Counter) => {
+                    (MetricKind::Counter, MetricType::Counter) => {
                         row.encode_counter::<NoLabelSet, f64, f64>(&series.value, None)?;
                     }
-                    (Kind::Histogram(buckets), _) => {
+                    (MetricKind::Histogram(buckets), _) => {
                         let ends = buckets.iter().copied().chain([f64::INFINITY]);
                         let ranges: Vec<(f64, u64)> =
                             ends.zip(series.ranges.iter().copied()).collect();
@@ -407,32 +412,32 @@ impl Collector for CustomMetricsCollector {
     }
 }
 
-pub(super) struct Stage {
+pub(super) struct MetricsRecorder {
     custom: Arc<CustomMetrics>,
     metrics: Vec<(Arc<str>, MetricBlock)>,
 }
 
 impl MetricsStage {
     /// Registers the metrics and builds the stage.
-    pub(super) fn build(&self, builder: &mut StageBuilder) -> Stage {
+    pub(super) fn build(&self, builder: &mut StageBuilder) -> MetricsRecorder {
         let named = self.metrics.iter().map(|block| {
             let (name, description, kind, idle) = match block {
                 MetricBlock::Counter(metric) => (
                     format!("{}{}", or(&metric.prefix, PREFIX), metric.name),
                     &metric.description,
-                    Kind::Counter,
+                    MetricKind::Counter,
                     metric.max_idle_duration,
                 ),
                 MetricBlock::Gauge(metric) => (
                     format!("{}{}", or(&metric.prefix, PREFIX), metric.name),
                     &metric.description,
-                    Kind::Gauge,
+                    MetricKind::Gauge,
                     metric.max_idle_duration,
                 ),
                 MetricBlock::Histogram(metric) => (
                     format!("{}{}", or(&metric.prefix, PREFIX), metric.name),
                     &metric.description,
-                    Kind::Histogram(metric.buckets.clone()),
+                    MetricKind::Histogram(metric.buckets.clone()),
                     metric.max_idle_duration,
                 ),
             };
@@ -442,7 +447,7 @@ impl MetricsStage {
             (shown, block.clone())
         });
         let metrics = named.collect();
-        Stage {
+        MetricsRecorder {
             custom: builder.custom.clone(),
             metrics,
         }
@@ -450,7 +455,12 @@ impl MetricsStage {
 }
 
 /// Returns the source value if it passes the `value` filter.
-fn wanted<'l>(line: &'l Line, name: &str, source: &str, value: &str) -> Option<&'l Value> {
+fn wanted<'l>(
+    line: &'l PipelineLine,
+    name: &str,
+    source: &str,
+    value: &str,
+) -> Option<&'l ExtractedValue> {
     let found = line.extracted.get(or(source, name))?;
     let is_wanted = value.is_empty() || found.text().is_some_and(|text| text == value);
     is_wanted.then_some(found)
@@ -458,14 +468,14 @@ fn wanted<'l>(line: &'l Line, name: &str, source: &str, value: &str) -> Option<&
 
 /// An update to a series.
 #[derive(Clone, Copy, Debug)]
-enum Change {
+enum SeriesUpdate {
     Add(f64),
     Set(f64),
     Observe(f64),
 }
 
-impl Change {
-    fn of(block: &MetricBlock, line: &Line) -> Option<Self> {
+impl SeriesUpdate {
+    fn of(block: &MetricBlock, line: &PipelineLine) -> Option<Self> {
         match block {
             MetricBlock::Counter(metric) if metric.match_all => {
                 let bytes = u32::try_from(line.entry.line.len()).unwrap_or(u32::MAX);
@@ -503,7 +513,7 @@ impl Change {
         }
     }
 
-    fn make(self, series: &mut Series, kind: &Kind) {
+    fn make(self, series: &mut CustomSeries, kind: &MetricKind) {
         match self {
             Self::Add(number) => series.value += number,
             Self::Set(number) => series.value = number,
@@ -512,12 +522,12 @@ impl Change {
     }
 }
 
-impl super::stage::Stage for Stage {
-    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
-        let mut changes: Vec<(Arc<str>, Arc<Labels>, Change)> = Vec::new();
+impl super::stage::PipelineStage for MetricsRecorder {
+    fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
+        let mut changes: Vec<(Arc<str>, Arc<Labels>, SeriesUpdate)> = Vec::new();
         for line in &lines {
             let found = self.metrics.iter().filter_map(|(name, block)| {
-                let change = Change::of(block, line)?;
+                let change = SeriesUpdate::of(block, line)?;
                 Some((name.clone(), line.labels.clone(), change))
             });
             changes.extend(found);
@@ -534,8 +544,8 @@ impl super::stage::Stage for Stage {
     }
 }
 
-fn observe(series: &mut Series, kind: &Kind, number: f64) {
-    let Kind::Histogram(buckets) = kind else {
+fn observe(series: &mut CustomSeries, kind: &MetricKind, number: f64) {
+    let MetricKind::Histogram(buckets) = kind else {
         return;
     };
     let place = buckets.iter().position(|end| number <= *end);

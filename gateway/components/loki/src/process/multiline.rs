@@ -7,8 +7,8 @@ use engine::graph::ComponentError;
 use regex::Regex;
 
 use super::{
-    line::Line,
-    stage::{PipelinePass, Stage, StageBuilder, pattern},
+    line::PipelineLine,
+    stage::{PipelinePass, PipelineStage, StageBuilder, pattern},
 };
 
 /// Joins multiple lines, such as a stack trace, into one entry.
@@ -29,7 +29,7 @@ pub struct MultilineStage {
     trim_newlines: bool,
 }
 
-pub(super) struct Multiline {
+pub(super) struct MultilineJoiner {
     number: usize,
     first: Regex,
     lines_max: u64,
@@ -56,8 +56,11 @@ impl MultilineStage {
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self, builder: &mut StageBuilder) -> Result<Multiline, ComponentError> {
-        Ok(Multiline {
+    pub(super) fn build(
+        &self,
+        builder: &mut StageBuilder,
+    ) -> Result<MultilineJoiner, ComponentError> {
+        Ok(MultilineJoiner {
             number: builder.joins(),
             first: pattern("firstline", &self.firstline)?,
             lines_max: self.max_lines,
@@ -67,8 +70,8 @@ impl MultilineStage {
     }
 }
 
-impl Stage for Multiline {
-    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
+impl PipelineStage for MultilineJoiner {
+    fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let mut out = Vec::with_capacity(lines.len());
         let mut blocks = pass.blocks(self.number);
         for line in lines {

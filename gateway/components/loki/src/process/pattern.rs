@@ -1,6 +1,6 @@
 //! `stage.pattern`: extracts values with a LogQL pattern.
 
-use super::{super::labels::is_name, line::Line, stage::LineStage};
+use super::{super::labels::is_name, line::PipelineLine, stage::LineStage};
 use common::ArgumentError;
 
 /// Extracts values with a LogQL pattern.
@@ -18,14 +18,14 @@ pub struct PatternStage {
     source: Option<String>,
 }
 
-pub(super) struct Stage {
-    parts: Vec<Part>,
+pub(super) struct PatternExtractor {
+    parts: Vec<PatternPart>,
     labels_from_groups: bool,
     source: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
+enum PatternPart {
     Text(String),
     /// A capture. `None` is the unnamed capture `<_>`.
     Value(Option<String>),
@@ -43,8 +43,8 @@ impl PatternStage {
 
     /// # Errors
     /// Fails if the pattern is invalid.
-    pub(super) fn build(&self) -> Result<Stage, String> {
-        Ok(Stage {
+    pub(super) fn build(&self) -> Result<PatternExtractor, String> {
+        Ok(PatternExtractor {
             parts: parts(&self.pattern)?,
             labels_from_groups: self.labels_from_groups,
             source: self.source.clone(),
@@ -52,8 +52,8 @@ impl PatternStage {
     }
 }
 
-fn parts(pattern: &str) -> Result<Vec<Part>, String> {
-    let mut parts: Vec<Part> = Vec::new();
+fn parts(pattern: &str) -> Result<Vec<PatternPart>, String> {
+    let mut parts: Vec<PatternPart> = Vec::new();
     let mut names: Vec<&str> = Vec::new();
     let mut rest = pattern;
     while let Some(first) = rest.chars().next() {
@@ -63,13 +63,13 @@ fn parts(pattern: &str) -> Result<Vec<Part>, String> {
         });
         let Some(name) = name else {
             match parts.last_mut() {
-                Some(Part::Text(text)) => text.push(first),
-                _ => parts.push(Part::Text(first.to_string())),
+                Some(PatternPart::Text(text)) => text.push(first),
+                _ => parts.push(PatternPart::Text(first.to_string())),
             }
             rest = &rest[first.len_utf8()..];
             continue;
         };
-        if matches!(parts.last(), Some(Part::Value(_))) {
+        if matches!(parts.last(), Some(PatternPart::Value(_))) {
             return Err("has two consecutive captures without a literal between them".to_owned());
         }
         let wanted = Some(name).filter(|name| *name != "_");
@@ -79,7 +79,7 @@ fn parts(pattern: &str) -> Result<Vec<Part>, String> {
             }
             names.push(name);
         }
-        parts.push(Part::Value(wanted.map(str::to_owned)));
+        parts.push(PatternPart::Value(wanted.map(str::to_owned)));
         rest = &rest[name.len() + 2..];
     }
     if names.is_empty() {
@@ -89,7 +89,7 @@ fn parts(pattern: &str) -> Result<Vec<Part>, String> {
     }
 }
 
-impl Stage {
+impl PatternExtractor {
     /// Returns the captures up to the first literal that does not match.
     fn values<'t>(&self, text: &'t str) -> Vec<(&str, &'t str)> {
         let mut values = Vec::new();
@@ -100,13 +100,13 @@ impl Stage {
         }
         while let Some(part) = parts.next() {
             match part {
-                Part::Text(expected) => match rest.strip_prefix(expected.as_str()) {
+                PatternPart::Text(expected) => match rest.strip_prefix(expected.as_str()) {
                     Some(behind) => rest = behind,
                     None => return values,
                 },
-                Part::Value(name) => {
+                PatternPart::Value(name) => {
                     let (value, is_there) = match parts.peek() {
-                        Some(Part::Text(next)) => match rest.find(next.as_str()) {
+                        Some(PatternPart::Text(next)) => match rest.find(next.as_str()) {
                             Some(end) => (&rest[..end], true),
                             None => (rest, false),
                         },
@@ -127,8 +127,8 @@ impl Stage {
     }
 }
 
-impl LineStage for Stage {
-    fn apply(&self, line: &mut Line) -> bool {
+impl LineStage for PatternExtractor {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         line.read(self.source.as_deref(), |line, text| {
             for (name, value) in self.values(text) {
                 line.extracted.set_text(name, value);
@@ -163,7 +163,7 @@ mod tests {
             ("<a>", "", &[]),
         ] {
             let parts = parts(pattern).unwrap();
-            let stage = Stage {
+            let stage = PatternExtractor {
                 parts,
                 labels_from_groups: false,
                 source: None,

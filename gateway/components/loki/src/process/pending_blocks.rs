@@ -12,7 +12,7 @@ use engine::batch::Labels;
 use tokio::time::Instant;
 
 use super::{
-    line::{Line, LineHeader},
+    line::{LineHeader, PipelineLine},
     sets::LabelSets,
 };
 
@@ -118,8 +118,8 @@ impl PendingBlocks {
     }
 
     /// Returns the blocks of one stage.
-    pub(super) fn of(&mut self, stage: usize, sets: Rc<LabelSets>) -> Blocks<'_> {
-        Blocks {
+    pub(super) fn of(&mut self, stage: usize, sets: Rc<LabelSets>) -> StageBlocksView<'_> {
+        StageBlocksView {
             stage: self.stages.entry(stage).or_default(),
             tracked: &mut self.tracked,
             sets,
@@ -154,13 +154,13 @@ impl HeldLines {
 }
 
 /// A running stage's view of its blocks.
-pub(super) struct Blocks<'u> {
+pub(super) struct StageBlocksView<'u> {
     stage: &'u mut StageBlocks,
     tracked: &'u mut HeldLines,
     sets: Rc<LabelSets>,
 }
 
-impl Blocks<'_> {
+impl StageBlocksView<'_> {
     pub(super) fn len(&self) -> usize {
         self.stage.blocks.len()
     }
@@ -172,7 +172,7 @@ impl Blocks<'_> {
 
     /// Gives the stream's block the labels, timestamp and values of `line`, creating the block if
     /// needed.
-    pub(super) fn lead(&mut self, line: &Line) {
+    pub(super) fn lead(&mut self, line: &PipelineLine) {
         let head = line.head();
         match self.stage.blocks.get_mut(&line.labels) {
             Some(block) => block.head = head,
@@ -193,7 +193,7 @@ impl Blocks<'_> {
     /// line count, or `None` if there is no block.
     pub(super) fn add(
         &mut self,
-        line: &Line,
+        line: &PipelineLine,
         between: &str,
         text: &str,
         wait: Duration,
@@ -220,7 +220,7 @@ impl Blocks<'_> {
 
     /// Flushes a stream's block unless it is empty. Later lines start a new block with the same
     /// labels, timestamp and values.
-    pub(super) fn cut(&mut self, labels: &Arc<Labels>) -> Option<Line> {
+    pub(super) fn cut(&mut self, labels: &Arc<Labels>) -> Option<PipelineLine> {
         let block = self.stage.blocks.get_mut(labels)?;
         if block.lines == 0 {
             return None;
@@ -236,19 +236,19 @@ impl Blocks<'_> {
     }
 
     /// Flushes and removes a stream's block.
-    pub(super) fn end(&mut self, labels: &Arc<Labels>) -> Option<Line> {
+    pub(super) fn end(&mut self, labels: &Arc<Labels>) -> Option<PipelineLine> {
         let line = self.cut(labels);
         self.stage.blocks.remove(labels);
         line
     }
 
     /// Flushes all blocks, oldest first.
-    pub(super) fn end_all(&mut self) -> Vec<Line> {
+    pub(super) fn end_all(&mut self) -> Vec<PipelineLine> {
         self.end_those(|_| true)
     }
 
     /// Flushes the blocks whose deadline has passed.
-    pub(super) fn due(&mut self) -> Vec<Line> {
+    pub(super) fn due(&mut self) -> Vec<PipelineLine> {
         if !self.tracked.is_streaming || self.tracked.bytes > BYTES_MAX {
             return self.end_all();
         }
@@ -262,11 +262,12 @@ impl Blocks<'_> {
         lines
     }
 
-    fn end_those(&mut self, ends: impl Fn(&PendingBlock) -> bool) -> Vec<Line> {
+    fn end_those(&mut self, ends: impl Fn(&PendingBlock) -> bool) -> Vec<PipelineLine> {
         let blocks = self.stage.blocks.iter();
         let ended = blocks.filter(|(_, block)| ends(block));
         let ended: Vec<_> = ended.map(|(labels, _)| labels.clone()).collect();
-        let mut lines: Vec<Line> = ended.iter().filter_map(|labels| self.end(labels)).collect();
+        let mut lines: Vec<PipelineLine> =
+            ended.iter().filter_map(|labels| self.end(labels)).collect();
         lines.sort_by_key(|line| line.origin);
         lines
     }

@@ -5,7 +5,7 @@ use engine::graph::ComponentError;
 use regex::{CaptureLocations, Regex};
 
 use super::{
-    line::Line,
+    line::PipelineLine,
     stage::{PipelinePass, pattern},
 };
 
@@ -24,7 +24,7 @@ pub struct RegexStage {
     source: Option<String>,
 }
 
-pub(super) struct Stage {
+pub(super) struct RegexExtractor {
     expression: Regex,
     /// Index and name of each named group.
     groups: Vec<(usize, String)>,
@@ -47,13 +47,13 @@ impl RegexStage {
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self) -> Result<Stage, ComponentError> {
+    pub(super) fn build(&self) -> Result<RegexExtractor, ComponentError> {
         let expression = pattern("expression", &self.expression)?;
         let names = expression.capture_names().enumerate();
         let groups = names.filter_map(|(group, name)| {
             Some((group, syntax::pattern::group_name(name?).to_owned()))
         });
-        Ok(Stage {
+        Ok(RegexExtractor {
             groups: groups.collect(),
             expression,
             labels_from_groups: self.labels_from_groups,
@@ -62,8 +62,8 @@ impl RegexStage {
     }
 }
 
-impl super::stage::Stage for Stage {
-    fn run(&self, mut lines: Vec<Line>, _: &mut PipelinePass<'_>) -> Vec<Line> {
+impl super::stage::PipelineStage for RegexExtractor {
+    fn run(&self, mut lines: Vec<PipelineLine>, _: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let mut places = self.expression.capture_locations();
         for line in &mut lines {
             line.read(self.source.as_deref(), |line, text| {
@@ -76,9 +76,9 @@ impl super::stage::Stage for Stage {
     }
 }
 
-impl Stage {
+impl RegexExtractor {
     /// Stores the captured groups as extracted values.
-    fn set(&self, line: &mut Line, text: &str, places: &CaptureLocations) {
+    fn set(&self, line: &mut PipelineLine, text: &str, places: &CaptureLocations) {
         for (group, name) in &self.groups {
             let place = places.get(*group);
             let value = place.map_or("", |(start, end)| &text[start..end]);

@@ -7,7 +7,7 @@ use engine::graph::ComponentError;
 use regex::Regex;
 
 use super::{
-    line::{Extracted, Line},
+    line::{ExtractedValues, PipelineLine},
     stage::{LineStage, pattern},
 };
 
@@ -25,7 +25,7 @@ pub struct TemplateStage {
 }
 
 /// `stage.template`, compiled.
-pub(super) struct Templated {
+pub(super) struct TemplateRenderer {
     source: String,
     template: Template,
 }
@@ -42,8 +42,8 @@ impl TemplateStage {
 
     /// # Errors
     /// Fails if the template is invalid.
-    pub(super) fn build(&self) -> Result<Templated, ComponentError> {
-        Ok(Templated {
+    pub(super) fn build(&self) -> Result<TemplateRenderer, ComponentError> {
+        Ok(TemplateRenderer {
             source: self.source.clone(),
             template: Template::new(&self.template)?,
         })
@@ -51,15 +51,15 @@ impl TemplateStage {
 }
 
 /// Converts extracted values to template data, with spare capacity for `Value` and `Entry`.
-fn data(extracted: &Extracted) -> Vec<(&str, Cow<'_, str>)> {
+fn data(extracted: &ExtractedValues) -> Vec<(&str, Cow<'_, str>)> {
     let mut data = Vec::with_capacity(extracted.iter().count() + 2);
     let values = extracted.iter();
     data.extend(values.filter_map(|(name, value)| Some((name, value.text()?))));
     data
 }
 
-impl LineStage for Templated {
-    fn apply(&self, line: &mut Line) -> bool {
+impl LineStage for TemplateRenderer {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let mut data = data(&line.extracted);
         if let Some(value) = line.extracted.text(&self.source) {
             data.push(("Value", value));
@@ -91,7 +91,7 @@ pub struct ReplaceStage {
 }
 
 /// `stage.replace`, compiled.
-pub(super) struct Replace {
+pub(super) struct RegexReplacer {
     expression: Regex,
     template: Template,
     source: Option<String>,
@@ -112,8 +112,8 @@ impl ReplaceStage {
 
     /// # Errors
     /// Fails if the regular expression or the template is invalid.
-    pub(super) fn build(&self) -> Result<Replace, ComponentError> {
-        Ok(Replace {
+    pub(super) fn build(&self) -> Result<RegexReplacer, ComponentError> {
+        Ok(RegexReplacer {
             expression: pattern("expression", &self.expression)?,
             template: Template::new(&self.replace)?,
             source: Some(self.source.clone()).filter(|source| !source.is_empty()),
@@ -121,12 +121,12 @@ impl ReplaceStage {
     }
 }
 
-impl Replace {
+impl RegexReplacer {
     /// Returns the rewritten text and the replacement for each captured string.
     fn replaced(
         &self,
         text: &str,
-        extracted: &Extracted,
+        extracted: &ExtractedValues,
     ) -> Result<(String, HashMap<String, String>), ComponentError> {
         let mut data = data(extracted);
         let values = data.len();
@@ -151,8 +151,8 @@ impl Replace {
     }
 }
 
-impl LineStage for Replace {
-    fn apply(&self, line: &mut Line) -> bool {
+impl LineStage for RegexReplacer {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let Some(text) = line.text(self.source.as_deref()) else {
             return true;
         };

@@ -18,22 +18,22 @@ use prometheus_client::{
 
 use super::{
     limit::BlockingLimit,
-    line::Line,
+    line::PipelineLine,
     metrics::CustomMetrics,
-    pending_blocks::{Blocks, PendingBlocks},
+    pending_blocks::{PendingBlocks, StageBlocksView},
     sets::LabelSets,
 };
 
 /// One step of a pipeline. It receives all lines of a batch at once, in order.
-pub(super) trait Stage: Send + Sync + 'static {
+pub(super) trait PipelineStage: Send + Sync + 'static {
     /// Returns the lines to pass to the next stage.
-    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line>;
+    fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine>;
 }
 
 /// A stage that processes each line independently.
 pub(super) trait LineStage: Send + Sync + 'static {
     /// Modifies a line. Returns false to drop it.
-    fn apply(&self, line: &mut Line) -> bool;
+    fn apply(&self, line: &mut PipelineLine) -> bool;
 
     /// The reason under which dropped lines are counted.
     fn reason(&self) -> Option<&DropReason> {
@@ -41,8 +41,8 @@ pub(super) trait LineStage: Send + Sync + 'static {
     }
 }
 
-impl<S: LineStage> Stage for S {
-    fn run(&self, mut lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
+impl<S: LineStage> PipelineStage for S {
+    fn run(&self, mut lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let before = lines.len();
         lines.retain_mut(|line| self.apply(line));
         pass.dropped(self.reason(), before - lines.len());
@@ -71,7 +71,7 @@ impl<'u> PipelinePass<'u> {
     }
 
     /// Returns the pending blocks of a joining stage.
-    pub(super) fn blocks(&mut self, stage: usize) -> Blocks<'_> {
+    pub(super) fn blocks(&mut self, stage: usize) -> StageBlocksView<'_> {
         self.pending_blocks.of(stage, self.sets.clone())
     }
 
@@ -104,7 +104,7 @@ struct DropLabels {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Truncated {
+struct TruncationLabels {
     component_id: String,
     field: &'static str,
 }
@@ -236,12 +236,12 @@ impl StageBuilder {
 
     /// Returns the truncation counter for a field type.
     pub(super) fn truncated(&self, field: &'static str) -> Counter {
-        let family: Family<Truncated, Counter> = self.ctx.services().metrics().family(
+        let family: Family<TruncationLabels, Counter> = self.ctx.services().metrics().family(
             "loki_process_truncated_fields",
             "Log lines, labels and values that were truncated",
         );
         let component_id = self.ctx.id().to_string();
-        let labels = Truncated {
+        let labels = TruncationLabels {
             component_id,
             field,
         };

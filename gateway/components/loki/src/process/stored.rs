@@ -24,7 +24,7 @@ pub(super) struct StoredLines {
 #[derive(Clone, PartialEq, Message)]
 struct StoredStream {
     #[prost(message, repeated, tag = "1")]
-    labels: Vec<Pair>,
+    labels: Vec<StoredPair>,
     #[prost(message, repeated, tag = "2")]
     entries: Vec<StoredEntry>,
 }
@@ -36,18 +36,18 @@ struct StoredEntry {
     #[prost(string, tag = "2")]
     line: String,
     #[prost(message, repeated, tag = "3")]
-    metadata: Vec<Pair>,
+    metadata: Vec<StoredPair>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Pair {
+struct StoredPair {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(string, tag = "2")]
     value: String,
 }
 
-impl Pair {
+impl StoredPair {
     fn of((name, value): (&str, &str)) -> Self {
         Self {
             name: name.to_owned(),
@@ -59,7 +59,7 @@ impl Pair {
 /// Encodes lines as a record body.
 pub(super) fn write(loki: &Loki, known_as: u64) -> Bytes {
     let streams = loki.streams().iter().map(|stream| StoredStream {
-        labels: stream.labels.iter().map(Pair::of).collect(),
+        labels: stream.labels.iter().map(StoredPair::of).collect(),
         entries: stream.entries.iter().map(stored).collect(),
     });
     let streams = streams.collect();
@@ -71,7 +71,9 @@ fn stored(entry: &Entry) -> StoredEntry {
     StoredEntry {
         timestamp_nanoseconds: entry.timestamp_nanoseconds,
         line: entry.line.clone(),
-        metadata: pairs.map(|(name, value)| Pair::of((name, value))).collect(),
+        metadata: pairs
+            .map(|(name, value)| StoredPair::of((name, value)))
+            .collect(),
     }
 }
 

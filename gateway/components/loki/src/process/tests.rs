@@ -12,20 +12,20 @@ use tokio::time::Instant;
 
 use super::*;
 
-fn pipeline(stages: &str) -> Result<Pipeline, String> {
+fn pipeline(stages: &str) -> Result<StagePipeline, String> {
     let arguments: Arguments = decode(&format!("forward_to = []\n{stages}"))?;
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     let ctx = ComponentContext::alone("loki.process.test", services);
-    Pipeline::new(&arguments.stages, &mut StageBuilder::new(&ctx))
+    StagePipeline::new(&arguments.stages, &mut StageBuilder::new(&ctx))
         .map_err(|error| error.to_string())
 }
 
 /// Processes a batch and flushes all pending blocks.
-fn process(pipeline: &Pipeline, loki: &Loki) -> Loki {
+fn process(pipeline: &StagePipeline, loki: &Loki) -> Loki {
     let (sets, mut pending_blocks) = (Rc::default(), PendingBlocks::default());
     let mut lines = Vec::new();
     for stream in loki.streams() {
-        lines.extend(Line::of(stream, &sets, lines.len()));
+        lines.extend(PipelineLine::of(stream, &sets, lines.len()));
     }
     let mut pass = PipelinePass::new(&mut pending_blocks, sets);
     let out = super::run(pipeline, lines, &mut pass);
@@ -359,14 +359,14 @@ fn multiline_joins_blocks() {
 }
 
 /// Feeds a pipeline in rounds, keeping pending blocks between them.
-struct Rounds {
-    pipeline: Pipeline,
+struct PipelineDriver {
+    pipeline: StagePipeline,
     pending_blocks: PendingBlocks,
     next: usize,
     start: Instant,
 }
 
-impl Rounds {
+impl PipelineDriver {
     fn new(stages: &str) -> Self {
         Self {
             pipeline: pipeline(stages).unwrap(),
@@ -381,7 +381,7 @@ impl Rounds {
     fn run(&mut self, seconds: u64, lines: &[&str]) -> (Vec<String>, usize, Vec<usize>) {
         let (sets, first) = (Rc::default(), self.next);
         let loki = loki(lines);
-        let lines: Vec<Line> = Line::of(&loki.streams()[0], &sets, first).collect();
+        let lines: Vec<PipelineLine> = PipelineLine::of(&loki.streams()[0], &sets, first).collect();
         self.next += lines.len();
         let now = self.start + Duration::from_secs(seconds);
         self.pending_blocks.begin(&[first], self.next, [now; 2]);
@@ -401,7 +401,7 @@ fn multiline_timeout_is_per_stream_and_from_last_line() {
             labels_from_groups = true
         }
         stage.multiline { firstline = "START" }"#;
-    let mut rounds = Rounds::new(stages);
+    let mut rounds = PipelineDriver::new(stages);
     let texts = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect();
     assert_eq!(
         rounds.run(0, &["a START", "b START", "c x"]),
@@ -442,7 +442,7 @@ fn multiline_timeout_is_per_stream_and_from_last_line() {
 
 #[test]
 fn partial_lines_are_joined_across_rounds() {
-    let mut rounds = Rounds::new("stage.cri { }");
+    let mut rounds = PipelineDriver::new("stage.cri { }");
     let part = |stream: &str, rest: &str| format!("2019-01-01T01:00:00Z {stream} {rest}");
     let (one, two, other) = (
         part("stdout", "P one "),
@@ -464,7 +464,7 @@ fn partial_lines_are_joined_across_rounds() {
     assert_eq!(rounds.run(6, &[&two]).0, ["two"]);
     let long = "x".repeat(16 << 10);
     let docker = |log: &str| format!(r#"{{"log":"{log}","stream":"stdout","time":""}}"#);
-    let mut rounds = Rounds::new("stage.docker { }");
+    let mut rounds = PipelineDriver::new("stage.docker { }");
     assert_eq!(rounds.run(0, &[&docker(&long)]).1, 1);
     let whole = format!("{long}end\n");
     assert_eq!(rounds.run(0, &[&docker("end\\n")]).0, [whole]);
@@ -642,7 +642,7 @@ fn metrics_stage_exposes_metrics() {
             }
         }"#;
     let arguments: Arguments = decode(stages).unwrap();
-    let pipeline = Pipeline::new(&arguments.stages, &mut builder).unwrap();
+    let pipeline = StagePipeline::new(&arguments.stages, &mut builder).unwrap();
     process(
         &pipeline,
         &loki(&["took=0.5 level=error", "took=3s", "took=9"]),
@@ -661,7 +661,7 @@ fn metrics_stage_exposes_metrics() {
         assert!(shown.contains(&row), "{row} is not in\n{shown}");
     }
     // Metrics keep their values across a reload.
-    let next = Pipeline::new(&arguments.stages, &mut builder).unwrap();
+    let next = StagePipeline::new(&arguments.stages, &mut builder).unwrap();
     process(&next, &loki(&["x"]));
     let shown = services.metrics().encode().unwrap();
     assert!(shown.contains(&format!("lines_total{labels}}} 4")));

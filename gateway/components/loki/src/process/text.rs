@@ -13,8 +13,8 @@ use syntax::ByteSize;
 
 use super::{
     super::now,
-    line::{Line, Value},
-    stage::{LineStage, PipelinePass, Stage, StageBuilder, pattern},
+    line::{ExtractedValue, PipelineLine},
+    stage::{LineStage, PipelinePass, PipelineStage, StageBuilder, pattern},
 };
 
 /// Replaces the line with an extracted value.
@@ -41,7 +41,7 @@ fn not_empty(argument: &'static str, text: &str) -> Result<(), ArgumentError> {
 }
 
 impl LineStage for OutputStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         if let Some(text) = line.extracted.text(&self.source) {
             line.entry.line = text.into_owned();
         }
@@ -61,7 +61,7 @@ pub struct PackStage {
 }
 
 impl LineStage for PackStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let packed: BTreeMap<&str, String> = self
             .labels
             .iter()
@@ -168,7 +168,7 @@ impl TruncateRule {
     }
 
     /// Applies the rule. Returns the field type if anything was truncated.
-    fn apply(&self, line: &mut Line) -> Option<&'static str> {
+    fn apply(&self, line: &mut PipelineLine) -> Option<&'static str> {
         let mut is_cut = false;
         match self.source_type {
             TruncateTarget::Line => is_cut = self.shorten(&mut line.entry.line),
@@ -189,7 +189,7 @@ impl TruncateRule {
             }
             TruncateTarget::Extracted => {
                 for (name, value) in line.extracted.iter_mut() {
-                    if let Value::Text(text) = value {
+                    if let ExtractedValue::Text(text) = value {
                         is_cut |= self.names(name) && self.shorten(text);
                     }
                 }
@@ -200,24 +200,24 @@ impl TruncateRule {
 }
 
 /// `stage.truncate`, with a counter per rule.
-pub(super) struct Truncate {
+pub(super) struct Truncator {
     rules: Vec<(TruncateRule, Counter)>,
 }
 
 impl TruncateStage {
-    pub(super) fn build(&self, builder: &StageBuilder) -> Truncate {
+    pub(super) fn build(&self, builder: &StageBuilder) -> Truncator {
         let rules = self.rules.iter().map(|rule| {
             let counter = builder.truncated(rule.source_type.as_str());
             (rule.clone(), counter)
         });
-        Truncate {
+        Truncator {
             rules: rules.collect(),
         }
     }
 }
 
-impl Stage for Truncate {
-    fn run(&self, mut lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
+impl PipelineStage for Truncator {
+    fn run(&self, mut lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         for line in &mut lines {
             self.apply(line, pass);
         }
@@ -225,8 +225,8 @@ impl Stage for Truncate {
     }
 }
 
-impl Truncate {
-    fn apply(&self, line: &mut Line, pass: &mut PipelinePass<'_>) {
+impl Truncator {
+    fn apply(&self, line: &mut PipelineLine, pass: &mut PipelinePass<'_>) {
         let mut cut: BTreeSet<String> = BTreeSet::new();
         for (rule, counter) in &self.rules {
             if let Some(what) = rule.apply(line) {
@@ -235,7 +235,7 @@ impl Truncate {
             }
         }
         if !cut.is_empty() {
-            if let Some(Value::Text(before)) = line.extracted.get("truncated") {
+            if let Some(ExtractedValue::Text(before)) = line.extracted.get("truncated") {
                 cut.extend(before.split(',').map(str::to_owned));
             }
             let names: Vec<String> = cut.into_iter().collect();
@@ -266,7 +266,7 @@ pub struct LuhnStage {
     source: Option<String>,
 }
 
-pub(super) struct Luhn {
+pub(super) struct LuhnRedactor {
     delimiters: String,
     digits_min: usize,
     replacement: String,
@@ -286,8 +286,8 @@ impl LuhnStage {
 
     /// # Errors
     /// Fails if `skip_regex` is invalid.
-    pub(super) fn build(&self) -> Result<Luhn, ComponentError> {
-        Ok(Luhn {
+    pub(super) fn build(&self) -> Result<LuhnRedactor, ComponentError> {
+        Ok(LuhnRedactor {
             delimiters: self.delimiters.clone(),
             digits_min: usize::try_from(self.min_length.max(1)).unwrap_or(usize::MAX),
             replacement: match self.replacement.as_str() {
@@ -303,7 +303,7 @@ impl LuhnStage {
     }
 }
 
-impl Luhn {
+impl LuhnRedactor {
     fn redact(&self, text: &str) -> String {
         let mut out = String::with_capacity(text.len());
         let mut rest = 0;
@@ -364,12 +364,12 @@ fn is_luhn(digits: &str) -> bool {
     fits && sum.is_multiple_of(10)
 }
 
-impl LineStage for Luhn {
-    fn apply(&self, line: &mut Line) -> bool {
+impl LineStage for LuhnRedactor {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let text = match &self.source {
             None => Some(line.entry.line.as_str()),
             Some(source) => match line.extracted.get(source) {
-                Some(Value::Text(text)) => Some(text.as_str()),
+                Some(ExtractedValue::Text(text)) => Some(text.as_str()),
                 _ => None,
             },
         };

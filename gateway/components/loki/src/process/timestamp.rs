@@ -8,12 +8,12 @@ use std::{
 
 use common::{
     ArgumentError, clock,
-    time::{Layout, named},
+    time::{TimeLayout, named},
 };
 use engine::batch::Labels;
 use jiff::{Timestamp, tz::TimeZone};
 
-use super::{line::Line, stage::PipelinePass};
+use super::{line::PipelineLine, stage::PipelinePass};
 
 /// Maximum number of streams whose last timestamp is tracked. Matches Alloy.
 const STREAMS_MAX: usize = 10_000;
@@ -67,7 +67,7 @@ pub(super) enum FailureAction {
     Fudge,
 }
 
-pub(super) struct Stage {
+pub(super) struct TimestampParser {
     source: String,
     formats: Vec<TimestampFormat>,
     zone: TimeZone,
@@ -97,7 +97,7 @@ enum TimestampFormat {
     /// An integer in units of this many nanoseconds.
     Units(i64),
     Layout {
-        layout: Layout,
+        layout: TimeLayout,
         uses_zone: bool,
     },
 }
@@ -116,7 +116,7 @@ impl TimestampFormat {
                     uses_zone: false,
                 },
                 None => Self::Layout {
-                    layout: Layout::new(format),
+                    layout: TimeLayout::new(format),
                     uses_zone: true,
                 },
             },
@@ -170,7 +170,7 @@ impl TimestampStage {
 
     /// # Errors
     /// Fails if the time zone is unknown.
-    pub(super) fn build(&self) -> Result<Stage, String> {
+    pub(super) fn build(&self) -> Result<TimestampParser, String> {
         let zone = match self.location.as_deref() {
             None | Some("" | "UTC") => TimeZone::UTC,
             Some("Local") => TimeZone::system(),
@@ -179,7 +179,7 @@ impl TimestampStage {
             })?,
         };
         let formats = std::iter::once(&self.format).chain(&self.fallback_formats);
-        Ok(Stage {
+        Ok(TimestampParser {
             source: self.source.clone(),
             formats: formats.map(|format| TimestampFormat::new(format)).collect(),
             zone,
@@ -190,9 +190,9 @@ impl TimestampStage {
     }
 }
 
-impl Stage {
+impl TimestampParser {
     /// Parses the timestamp of a line.
-    fn parse(&self, line: &Line, now: Timestamp) -> Option<i64> {
+    fn parse(&self, line: &PipelineLine, now: Timestamp) -> Option<i64> {
         let text = line.extracted.text(&self.source)?;
         let mut formats = self.formats.iter();
         formats.find_map(|format| format.parse(&text, &self.zone, now))
@@ -220,8 +220,8 @@ impl Stage {
     }
 }
 
-impl super::stage::Stage for Stage {
-    fn run(&self, mut lines: Vec<Line>, _: &mut PipelinePass<'_>) -> Vec<Line> {
+impl super::stage::PipelineStage for TimestampParser {
+    fn run(&self, mut lines: Vec<PipelineLine>, _: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let now = clock::timestamp();
         let parsed: Vec<_> = lines.iter().map(|line| self.parse(line, now)).collect();
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);

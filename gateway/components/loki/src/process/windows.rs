@@ -2,7 +2,7 @@
 
 use super::{
     super::labels::{is_name, sanitize},
-    line::{Extracted, Line},
+    line::{ExtractedValues, PipelineLine},
     stage::LineStage,
 };
 use common::ArgumentError;
@@ -43,7 +43,7 @@ pub struct WindowsEventStage {
 fn name(
     key: &str,
     can_be: fn(&str) -> bool,
-    extracted: &Extracted,
+    extracted: &ExtractedValues,
     [drops_invalid, overwrites]: [bool; 2],
 ) -> Option<String> {
     let mut name = if can_be(key) {
@@ -71,7 +71,7 @@ impl EventLogMessageStage {
 }
 
 impl LineStage for EventLogMessageStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let values = &mut line.extracted;
         let Some(message) = values.get(&self.source) else {
             return true;
@@ -101,7 +101,7 @@ impl WindowsEventStage {
         }
     }
 
-    fn set(&self, values: &mut Extracted, key: &str, value: &str) {
+    fn set(&self, values: &mut ExtractedValues, key: &str, value: &str) {
         let key = key.replace(['\t', '\r', '\n', ' '], "");
         let settings = [self.drop_invalid_labels, self.overwrite_existing];
         // As in Alloy, any non-empty key is valid here.
@@ -111,7 +111,7 @@ impl WindowsEventStage {
         }
     }
 
-    fn section(&self, values: &mut Extracted, section: &str) {
+    fn section(&self, values: &mut ExtractedValues, section: &str) {
         let lines: Vec<&str> = section.split("\r\n").collect();
         let mut prefix = "";
         let mut at = 0;
@@ -145,7 +145,7 @@ impl WindowsEventStage {
 }
 
 impl LineStage for WindowsEventStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let values = &mut line.extracted;
         let Some(message) = values.get(&self.source) else {
             return true;

@@ -14,7 +14,9 @@
 use std::{collections::HashMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Batch, Context, Effects, Loki, Payload, QueueKey, RefusalKind, Signal, Stream, With},
+    batch::{
+        Batch, Context, Effects, Loki, Payload, QueueKey, RefusalKind, Signal, Stream, WithEffects,
+    },
     delivery::{Intake, body_of, record_of},
 };
 use tokio::time::{Instant, sleep, timeout_at};
@@ -22,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Component,
-    line::Line,
+    line::PipelineLine,
     pending_blocks::PendingBlocks,
     run,
     stage::PipelinePass,
@@ -37,7 +39,7 @@ const ROUND_BYTES: usize = 1 << 20;
 const READ_GRACE: Duration = Duration::from_millis(50);
 
 /// Processes the queued lines of one tenant.
-pub(super) struct Worker {
+pub(super) struct TenantWorker {
     component: Arc<Component>,
     intake: Intake,
     key: QueueKey,
@@ -56,7 +58,7 @@ pub(super) struct Worker {
 }
 
 /// Consecutive records with the same context.
-struct Round {
+struct RecordBatch {
     context: Context,
     records: Vec<(wal::Position, Loki)>,
     /// Arrival time of the last record.
@@ -65,7 +67,7 @@ struct Round {
 
 /// The result of a round.
 #[derive(Default)]
-struct RoundOutput {
+struct BatchOutput {
     loki: Option<Loki>,
     /// New records for held lines.
     appends: Vec<(wal::Queue, wal::Record)>,
@@ -74,7 +76,7 @@ struct RoundOutput {
     done: Vec<wal::Position>,
 }
 
-impl Worker {
+impl TenantWorker {
     pub(super) fn new(component: Arc<Component>, key: QueueKey, queue: wal::Queue) -> Self {
         Self {
             intake: Intake::behind_backlog(&component.ctx),
@@ -105,7 +107,7 @@ impl Worker {
             let is_idle = entries.is_empty();
             let mut rounds = self.rounds(entries)?;
             if rounds.is_empty() {
-                rounds.push(Round {
+                rounds.push(RecordBatch {
                     context: self.context(),
                     records: Vec::new(),
                     arrived: Instant::now(),
@@ -166,8 +168,8 @@ impl Worker {
     }
 
     /// Decodes records into rounds, skipping those whose lines this worker already holds.
-    fn rounds(&mut self, entries: Vec<wal::Entry>) -> Result<Vec<Round>, String> {
-        let mut rounds: Vec<Round> = Vec::new();
+    fn rounds(&mut self, entries: Vec<wal::Entry>) -> Result<Vec<RecordBatch>, String> {
+        let mut rounds: Vec<RecordBatch> = Vec::new();
         for entry in entries {
             let (context, body) = body_of(&self.key, &entry.record)?;
             let lines = StoredLines::read(&body).map_err(|error| error.to_string())?;
@@ -193,7 +195,7 @@ impl Worker {
                     round.records.push(record);
                     round.arrived = arrived;
                 }
-                _ => rounds.push(Round {
+                _ => rounds.push(RecordBatch {
                     context,
                     records: vec![record],
                     arrived,
@@ -204,13 +206,13 @@ impl Worker {
     }
 
     /// Runs a round through the stages, flushing the blocks that were due by `known`.
-    fn process(&mut self, round: Round, known: Instant) -> RoundOutput {
+    fn process(&mut self, round: RecordBatch, known: Instant) -> BatchOutput {
         let (sets, mut lines) = (Rc::default(), Vec::new());
         let mut records: Vec<(Range<usize>, wal::Position, Loki)> = Vec::new();
         for (position, loki) in round.records {
             let first = self.next;
             for stream in loki.streams() {
-                lines.extend(Line::of(stream, &sets, self.next));
+                lines.extend(PipelineLine::of(stream, &sets, self.next));
                 self.next += stream.entries.len();
             }
             records.push((first..self.next, position, loki));
@@ -220,10 +222,10 @@ impl Worker {
         self.pending_blocks.begin(&firsts, self.next, times);
         let mut pass = PipelinePass::new(&mut self.pending_blocks, sets);
         let loki = run(&self.component.pipeline, lines, &mut pass);
-        let mut outcome = RoundOutput {
+        let mut outcome = BatchOutput {
             effects: self.component.effects(&self.key.tenant, pass),
             loki: Some(loki).filter(|loki| loki.entries() > 0),
-            ..RoundOutput::default()
+            ..BatchOutput::default()
         };
         for (lines, position, loki) in records {
             let rest = self.rest(&loki, lines.start);
@@ -273,17 +275,17 @@ impl Worker {
     async fn forward(
         &mut self,
         context: Context,
-        outcome: RoundOutput,
+        outcome: BatchOutput,
         stop: &CancellationToken,
     ) -> bool {
-        let RoundOutput {
+        let BatchOutput {
             loki,
             appends,
             effects,
             done,
         } = outcome;
         let mut payload = loki.unwrap_or_else(|| Loki::new(Vec::new()));
-        let mut with = With {
+        let mut with = WithEffects {
             consumer: self.component.outputs.clone(),
             appends,
             effects,

@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use common::{
     ArgumentError,
-    ruler::{self, Database, Language, Naming, Ruler},
+    ruler::{self, NamespaceScheme, QueryLanguage, RulerBackend, RulerSyncer},
 };
 
 /// The `loki.rules.kubernetes` component.
-pub type Component = Ruler<LokiRuler>;
+pub type Component = RulerSyncer<LokiRuler>;
 
 /// Arguments of `loki.rules.kubernetes`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -56,18 +56,18 @@ impl Arguments {
 /// Loki's ruler.
 pub struct LokiRuler;
 
-impl Database for LokiRuler {
+impl RulerBackend for LokiRuler {
     type Arguments = Arguments;
 
     const COUNTERS: [&'static str; 2] = ["loki_rules_events", "loki_rules_events_failed"];
-    const LANGUAGE: Language = Language::LogQl;
+    const LANGUAGE: QueryLanguage = QueryLanguage::LogQl;
 
     fn common(arguments: &Arguments) -> &ruler::Arguments {
         &arguments.common
     }
 
-    fn naming(arguments: &Arguments) -> Naming<'_> {
-        Naming {
+    fn naming(arguments: &Arguments) -> NamespaceScheme<'_> {
+        NamespaceScheme {
             prefix: &arguments.loki_namespace_prefix,
             separator: &arguments.loki_namespace_separator,
         }

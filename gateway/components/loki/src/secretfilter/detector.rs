@@ -3,7 +3,7 @@
 use regex::{Regex, RegexSet, RegexSetBuilder};
 use tokio::time::Instant;
 
-use super::rules::{Exception, Rule, Rules, Target};
+use super::rules::{AllowlistTarget, CompiledAllowlist, SecretRule, SecretRules};
 
 /// A line that contains this marker is exempt from redaction.
 const ALLOWED: &str = "gitleaks:allow";
@@ -14,8 +14,8 @@ const ALLOWED: &str = "gitleaks:allow";
 pub(super) struct KeywordsError(#[source] regex::Error);
 
 /// Matches lines against rules.
-pub(super) struct Detector {
-    rules: Rules,
+pub(super) struct SecretDetector {
+    rules: SecretRules,
     /// The keywords of all rules. `owners` maps each keyword to its rule.
     keywords: RegexSet,
     owners: Vec<usize>,
@@ -23,13 +23,13 @@ pub(super) struct Detector {
 
 /// A detected secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Finding {
+pub(super) struct SecretFinding {
     pub(super) rule: String,
     pub(super) secret: String,
 }
 
-impl Detector {
-    pub(super) fn new(rules: Rules) -> Result<Self, KeywordsError> {
+impl SecretDetector {
+    pub(super) fn new(rules: SecretRules) -> Result<Self, KeywordsError> {
         let (mut words, mut owners) = (Vec::new(), Vec::new());
         for (at, rule) in rules.rules.iter().enumerate() {
             words.extend(rule.keywords.iter().map(|word| regex::escape(word)));
@@ -46,8 +46,13 @@ impl Detector {
     }
 
     /// Returns the secrets in a line, longest first, and whether the deadline cut the scan short.
-    pub(super) fn find(&self, line: &str, deadline: Option<Instant>) -> (Vec<Finding>, bool) {
-        let mut is_wanted: Vec<bool> = self.rules.rules.iter().map(Rule::has_no_keywords).collect();
+    pub(super) fn find(&self, line: &str, deadline: Option<Instant>) -> (Vec<SecretFinding>, bool) {
+        let mut is_wanted: Vec<bool> = self
+            .rules
+            .rules
+            .iter()
+            .map(SecretRule::has_no_keywords)
+            .collect();
         for word in self.keywords.matches(line) {
             is_wanted[self.owners[word]] = true;
         }
@@ -71,7 +76,7 @@ impl Detector {
         (sort(findings), is_late)
     }
 
-    fn find_by(&self, rule: &Rule, line: &str) -> Vec<Finding> {
+    fn find_by(&self, rule: &SecretRule, line: &str) -> Vec<SecretFinding> {
         let regex = rule.pattern.as_ref().and_then(|pattern| pattern.regex());
         let found = regex.map(|regex| matches(regex, rule.group, line));
         let found = found.into_iter().flatten().filter(|(all, secret)| {
@@ -83,7 +88,7 @@ impl Detector {
                     .into_iter()
                     .any(|exception| exception.is_for(secret, all, line))
         });
-        let found = found.map(|(_, secret)| Finding {
+        let found = found.map(|(_, secret)| SecretFinding {
             rule: rule.name.clone(),
             secret: secret.to_owned(),
         });
@@ -113,32 +118,32 @@ fn matches<'l>(
 
 /// Sorts longest first, so that redacting a substring cannot break a longer secret. Drops generic
 /// findings that a specific rule also covers.
-fn sort(findings: Vec<Finding>) -> Vec<Finding> {
-    let is_general = |finding: &Finding| finding.rule.to_lowercase().contains("generic");
-    let is_better = |finding: &Finding| {
+fn sort(findings: Vec<SecretFinding>) -> Vec<SecretFinding> {
+    let is_general = |finding: &SecretFinding| finding.rule.to_lowercase().contains("generic");
+    let is_better = |finding: &SecretFinding| {
         let mut others = findings.iter();
         others.any(|other| !is_general(other) && other.secret.contains(&finding.secret))
     };
     let kept = findings.iter();
     let kept = kept.filter(|finding| !(is_general(finding) && is_better(finding)));
-    let mut kept: Vec<Finding> = kept.cloned().collect();
+    let mut kept: Vec<SecretFinding> = kept.cloned().collect();
     kept.sort_by_key(|finding| std::cmp::Reverse(finding.secret.len()));
     kept
 }
 
-impl Rule {
+impl SecretRule {
     /// Whether the rule has no keywords and so applies to every line.
     fn has_no_keywords(&self) -> bool {
         self.keywords.is_empty()
     }
 }
 
-impl Exception {
+impl CompiledAllowlist {
     fn is_for(&self, secret: &str, all: &str, line: &str) -> bool {
         let target = match self.target {
-            Target::Secret => secret,
-            Target::Match => all,
-            Target::Line => line,
+            AllowlistTarget::Secret => secret,
+            AllowlistTarget::Match => all,
+            AllowlistTarget::Line => line,
         };
         let matches = self.patterns.iter().any(|pattern| pattern.is_match(target));
         let words = self.words.as_ref();
@@ -169,7 +174,7 @@ mod tests {
 
     /// Test secrets are assembled at run time so that secret scanners ignore this file.
     fn found(line: &str) -> Vec<(String, String)> {
-        let detector = Detector::new(built_in()).unwrap();
+        let detector = SecretDetector::new(built_in()).unwrap();
         let (findings, is_late) = detector.find(line, None);
         assert!(!is_late);
         let pairs = findings.into_iter();

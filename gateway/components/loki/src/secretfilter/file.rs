@@ -5,7 +5,9 @@ use std::{path::Path, sync::Arc};
 use serde::Deserialize;
 use toml::{Table, Value};
 
-use super::rules::{Exception, LazyRegex, Rule, Rules, Target, built_in};
+use super::rules::{
+    AllowlistTarget, CompiledAllowlist, LazyRegex, SecretRule, SecretRules, built_in,
+};
 
 /// Maximum depth of `extend.path`, as in Gitleaks.
 const EXTEND_DEPTH_MAX: usize = 2;
@@ -66,11 +68,11 @@ struct AllowlistTable {
 ///
 /// # Errors
 /// Fails if a file is unreadable or invalid.
-pub(super) fn read(path: &str) -> Result<Rules, String> {
+pub(super) fn read(path: &str) -> Result<SecretRules, String> {
     read_at(Path::new(path), 0)
 }
 
-fn read_at(path: &Path, depth: usize) -> Result<Rules, String> {
+fn read_at(path: &Path, depth: usize) -> Result<SecretRules, String> {
     let name = path.display();
     let text = std::fs::read_to_string(path);
     let text = text.map_err(|error| format!("failed to read {name}: {error}"))?;
@@ -91,7 +93,7 @@ fn read_at(path: &Path, depth: usize) -> Result<Rules, String> {
     }
     let base = match file.extend.path.as_str() {
         _ if file.extend.usedefault => built_in(),
-        "" => Rules::default(),
+        "" => SecretRules::default(),
         _ if depth >= EXTEND_DEPTH_MAX => {
             return Err(format!("{name}: extend.path is nested too deeply"));
         }
@@ -115,7 +117,7 @@ fn lowercase_keys(value: Value) -> Value {
 
 impl GitleaksConfig {
     /// Applies this file on top of `rules`. A rule with an existing ID modifies that rule.
-    fn on(self, mut rules: Rules) -> Result<Rules, String> {
+    fn on(self, mut rules: SecretRules) -> Result<SecretRules, String> {
         let disabled = self.extend.disabledrules;
         rules.rules.retain(|rule| !disabled.contains(&rule.name));
         for table in self.rules {
@@ -154,7 +156,7 @@ impl GitleaksConfig {
 }
 
 impl RuleTable {
-    fn rule(self) -> Result<Rule, String> {
+    fn rule(self) -> Result<SecretRule, String> {
         if self.id.trim().is_empty() {
             return Err("the rule has no id".to_owned());
         }
@@ -173,7 +175,7 @@ impl RuleTable {
         let exceptions = lists.filter_map(|list| list.exception().transpose());
         let exceptions = exceptions.map(|exception| exception.map(Arc::new));
         let keywords = self.keywords.iter().map(|word| word.to_lowercase());
-        Ok(Rule {
+        Ok(SecretRule {
             name: self.id,
             pattern,
             group: self.secretgroup,
@@ -186,7 +188,7 @@ impl RuleTable {
     }
 }
 
-impl Rule {
+impl SecretRule {
     /// Merges `other` into this rule.
     fn change(&mut self, other: Self) {
         if other.pattern.is_some() {
@@ -206,7 +208,7 @@ impl Rule {
 
 impl AllowlistTable {
     /// Converts the allowlist. Returns `None` if it only applies to paths or commits.
-    fn exception(self) -> Result<Option<Exception>, String> {
+    fn exception(self) -> Result<Option<CompiledAllowlist>, String> {
         let needs_all = match self.condition.to_uppercase().as_str() {
             "" | "OR" | "||" => false,
             "AND" | "&&" => true,
@@ -217,9 +219,9 @@ impl AllowlistTable {
             }
         };
         let target = match self.regextarget.as_str() {
-            "" | "secret" => Target::Secret,
-            "match" => Target::Match,
-            "line" => Target::Line,
+            "" | "secret" => AllowlistTarget::Secret,
+            "match" => AllowlistTarget::Match,
+            "line" => AllowlistTarget::Line,
             other => {
                 let known = "use \"secret\", \"match\" or \"line\"";
                 return Err(format!("invalid allowlist regexTarget {other:?}: {known}"));
@@ -235,7 +237,7 @@ impl AllowlistTable {
         }
         let patterns = self.regexes.iter().map(|pattern| LazyRegex::new(pattern));
         let words = self.stopwords.iter().map(String::as_str);
-        Ok(Some(Exception {
+        Ok(Some(CompiledAllowlist {
             target,
             patterns: patterns.collect::<Result<_, _>>()?,
             words: (!self.stopwords.is_empty()).then(|| LazyRegex::words(words)),
@@ -246,9 +248,9 @@ impl AllowlistTable {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::detector::Detector, *};
+    use super::{super::detector::SecretDetector, *};
 
-    fn rules(text: &str) -> Result<Rules, String> {
+    fn rules(text: &str) -> Result<SecretRules, String> {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("rules.toml");
         std::fs::write(&path, text).unwrap();
@@ -256,7 +258,7 @@ mod tests {
     }
 
     fn names(text: &str, line: &str) -> Vec<String> {
-        let detector = Detector::new(rules(text).unwrap()).unwrap();
+        let detector = SecretDetector::new(rules(text).unwrap()).unwrap();
         let (findings, _) = detector.find(line, None);
         findings.into_iter().map(|finding| finding.rule).collect()
     }

@@ -10,14 +10,14 @@ use regex::Regex;
 
 /// A set of rules with global allowlists.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Rules {
-    pub(super) rules: Vec<Rule>,
-    pub(super) exceptions: Vec<Arc<Exception>>,
+pub(super) struct SecretRules {
+    pub(super) rules: Vec<SecretRule>,
+    pub(super) exceptions: Vec<Arc<CompiledAllowlist>>,
 }
 
 /// Describes one kind of secret.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Rule {
+pub(super) struct SecretRule {
     pub(super) name: String,
     /// `None` for rules that only match by file path.
     pub(super) pattern: Option<Arc<LazyRegex>>,
@@ -27,7 +27,7 @@ pub(super) struct Rule {
     pub(super) entropy: f64,
     /// A line must contain one of these. If empty, all lines are scanned.
     pub(super) keywords: Vec<String>,
-    pub(super) exceptions: Vec<Arc<Exception>>,
+    pub(super) exceptions: Vec<Arc<CompiledAllowlist>>,
     /// Rules that must also match the same line.
     pub(super) needs: Vec<String>,
     /// Whether the rule only serves as a requirement of other rules.
@@ -36,8 +36,8 @@ pub(super) struct Rule {
 
 /// An allowlist.
 #[derive(Debug, Default)]
-pub(super) struct Exception {
-    pub(super) target: Target,
+pub(super) struct CompiledAllowlist {
+    pub(super) target: AllowlistTarget,
     pub(super) patterns: Vec<LazyRegex>,
     pub(super) words: Option<LazyRegex>,
     /// Whether both a pattern and a stop word must match.
@@ -46,7 +46,7 @@ pub(super) struct Exception {
 
 /// The text that an allowlist's patterns are matched against.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Target {
+pub(super) enum AllowlistTarget {
     /// The secret.
     #[default]
     Secret,
@@ -123,13 +123,13 @@ impl fmt::Debug for LazyRegex {
 }
 
 /// Returns the built-in rules. All components share their compiled patterns.
-pub(super) fn built_in() -> Rules {
-    static RULES: LazyLock<Rules> = LazyLock::new(|| parse(TABLE));
+pub(super) fn built_in() -> SecretRules {
+    static RULES: LazyLock<SecretRules> = LazyLock::new(|| parse(TABLE));
     RULES.clone()
 }
 
-fn parse(table: &str) -> Rules {
-    let mut rules = Rules::default();
+fn parse(table: &str) -> SecretRules {
+    let mut rules = SecretRules::default();
     let lines = table.lines();
     for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let fields: Vec<&str> = line.split('\t').collect();
@@ -143,12 +143,12 @@ fn parse(table: &str) -> Rules {
                     rule.exceptions.push(exception(target, pattern).into());
                 }
             }
-            [name, entropy, keywords, pattern] => rules.rules.push(Rule {
+            [name, entropy, keywords, pattern] => rules.rules.push(SecretRule {
                 name: name.to_owned(),
                 pattern: Some(Arc::new(LazyRegex::known(written_out(pattern)))),
                 entropy: entropy.parse().unwrap_or_default(),
                 keywords: keywords.split(',').map(str::to_owned).collect(),
-                ..Rule::default()
+                ..SecretRule::default()
             }),
             _ => debug_assert!(false, "{line}"),
         }
@@ -156,21 +156,21 @@ fn parse(table: &str) -> Rules {
     rules
 }
 
-fn exception(target: &str, pattern: &str) -> Exception {
+fn exception(target: &str, pattern: &str) -> CompiledAllowlist {
     if target == "word" {
-        return Exception {
+        return CompiledAllowlist {
             words: Some(LazyRegex::words(WORDS.split_whitespace())),
-            ..Exception::default()
+            ..CompiledAllowlist::default()
         };
     }
-    Exception {
+    CompiledAllowlist {
         target: match target {
-            "match" => Target::Match,
-            "line" => Target::Line,
-            _ => Target::Secret,
+            "match" => AllowlistTarget::Match,
+            "line" => AllowlistTarget::Line,
+            _ => AllowlistTarget::Secret,
         },
         patterns: vec![LazyRegex::known(pattern.to_owned())],
-        ..Exception::default()
+        ..CompiledAllowlist::default()
     }
 }
 
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn built_in_patterns_compile() {
-        let Rules { rules, exceptions } = built_in();
+        let SecretRules { rules, exceptions } = built_in();
         assert!(rules.len() > 200, "{}", rules.len());
         let own = rules.iter().flat_map(|rule| &rule.exceptions);
         for exception in own.chain(&exceptions) {

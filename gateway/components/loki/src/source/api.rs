@@ -31,15 +31,15 @@ use common::{
     blocks::http_server::{GrpcServer, HttpServer},
     meters::counter,
     sharding::{Clustering, ShardRouter},
-    tenant::Tenant,
+    tenant::TenantBlock,
 };
 use engine::{
     delivery::Intake,
     graph::{self, ComponentContext, ComponentError},
     net::tenant::TENANT_HEADER,
-    relabel::Rules,
+    relabel::RelabelRules,
 };
-use service::Service;
+use service::PushService;
 use sharding::StreamShards;
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
@@ -67,7 +67,7 @@ pub struct Arguments {
     max_send_message_size: ByteSize,
     /// Relabeling rules to apply to every stream.
     #[attr(default)]
-    relabel_rules: Rules,
+    relabel_rules: RelabelRules,
     /// Whether to keep the timestamps in requests instead of using the time of arrival.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
@@ -85,7 +85,7 @@ pub struct Arguments {
     /// The header that names the tenant. Without this block it is `X-Scope-OrgID`. Specific to
     /// Corten.
     #[block]
-    tenant: Option<Tenant>,
+    tenant: Option<TenantBlock>,
 }
 
 impl Arguments {
@@ -129,7 +129,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let Arguments { http, .. } = &self.arguments;
         let tenant = self.arguments.tenant.as_ref();
-        let tenant_header = tenant.map_or(Ok(TENANT_HEADER), Tenant::name)?;
+        let tenant_header = tenant.map_or(Ok(TENANT_HEADER), TenantBlock::name)?;
         let clustering = self.arguments.clustering.as_ref();
         let router = clustering.filter(|block| block.enabled).and_then(|_| {
             let outputs = Arc::new(fanout(&self.arguments.forward_to).of(&self.ctx));
@@ -143,7 +143,7 @@ impl graph::Component for Component {
             )
         });
         let _registration = router.as_ref().map(ShardRouter::register);
-        let service = Service {
+        let service = PushService {
             identification: http.identification(Some(tenant_header))?,
             router,
             intake: Intake::new(&self.ctx),

@@ -30,19 +30,19 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use common::{
-    blocks::http_server::{GrpcServer, HttpServer, Receiver},
-    entrance::PushIngest,
-    tenant::Tenant,
+    blocks::http_server::{GrpcServer, HttpRequestHandler, HttpServer},
+    push_ingest::PushIngest,
+    tenant::TenantBlock,
 };
 use engine::{
     batch::{Batch, Codec, Context, Entry, Labels, Loki, Payload, Refusal, Signal},
     graph::{self, ComponentContext, ComponentError},
     net::{
-        answer::{Answer, delay, only_post, plain, refuse},
         credential::is_right,
-        share::Share,
+        reservation::RequestReservation,
+        response::{Answer, delay, only_post, plain, refuse},
     },
-    relabel::Rules,
+    relabel::RelabelRules,
 };
 use http::{
     HeaderMap, HeaderValue, Method, Response, StatusCode, header::CONTENT_TYPE, request::Parts,
@@ -53,7 +53,7 @@ use serde::Deserialize;
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
-use super::{super::LogsReceiver, UniqueTimestamps, labeler::Labeler};
+use super::{super::LogsReceiver, UniqueTimestamps, labeler::EntryLabeler};
 use crate::{fanout, now};
 
 /// Maximum request size, also after decompression. Firehose sends at most 64 MiB.
@@ -73,7 +73,7 @@ pub struct Arguments {
     access_key: Secret,
     /// Relabeling rules to apply to each entry.
     #[attr(default)]
-    relabel_rules: Rules,
+    relabel_rules: RelabelRules,
     /// Whether to use the CloudWatch event's timestamp, or otherwise the request's, instead of the
     /// time of receipt.
     #[attr(default = false)]
@@ -115,15 +115,15 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let http = &self.arguments.http;
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
-        let tenant = Tenant {
+        let tenant = TenantBlock {
             header: "X-Scope-OrgID".to_owned(),
         };
         let entrance = PushIngest::new(&self.ctx, Signal::Logs, http, Some(&tenant), outputs)?;
         let rules = self.arguments.relabel_rules.clone();
-        let service = Service {
+        let service = FirehoseService {
             access_key: self.arguments.access_key.clone(),
             keeps_time: self.arguments.use_incoming_timestamp,
-            labeler: Mutex::new(Labeler::new(BTreeMap::new(), rules)),
+            labeler: Mutex::new(EntryLabeler::new(BTreeMap::new(), rules)),
             entrance,
         };
         http.serve(&self.ctx, service, stop).await
@@ -133,28 +133,28 @@ impl graph::Component for Component {
 type Line = (Arc<Labels>, Entry);
 
 /// The request handler.
-struct Service {
+struct FirehoseService {
     access_key: Secret,
     keeps_time: bool,
-    labeler: Mutex<Labeler>,
+    labeler: Mutex<EntryLabeler>,
     entrance: PushIngest,
 }
 
 /// A Firehose delivery request.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Request<'a> {
+struct FirehoseRequest<'a> {
     #[serde(default)]
     request_id: String,
     /// Unix time in milliseconds.
     #[serde(default)]
     timestamp: i64,
     #[serde(borrow)]
-    records: Vec<Record<'a>>,
+    records: Vec<FirehoseRecord<'a>>,
 }
 
 #[derive(Deserialize)]
-struct Record<'a> {
+struct FirehoseRecord<'a> {
     #[serde(borrow)]
     data: Cow<'a, str>,
 }
@@ -163,18 +163,18 @@ struct Record<'a> {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[derive(Default)]
-struct Subscription {
+struct CloudWatchPayload {
     message_type: String,
     owner: String,
     log_group: String,
     log_stream: String,
     subscription_filters: Vec<String>,
-    log_events: Vec<Event>,
+    log_events: Vec<CloudWatchEvent>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Event {
+struct CloudWatchEvent {
     message: String,
     /// Unix time in milliseconds.
     timestamp: i64,
@@ -186,7 +186,7 @@ struct CommonAttributes {
     common_attributes: BTreeMap<String, String>,
 }
 
-impl Receiver for Service {
+impl HttpRequestHandler for FirehoseService {
     async fn answer(&self, head: &Parts, body: Incoming) -> Answer {
         match head.uri.path() {
             "/awsfirehose/api/v1/push" if head.method != Method::POST => return only_post(),
@@ -225,7 +225,7 @@ fn respond(id: &str, refusal: Option<&Refusal>) -> Answer {
     answer
 }
 
-impl Service {
+impl FirehoseService {
     /// Ingests a request and returns its ID.
     async fn ingest(&self, headers: &HeaderMap, body: Incoming) -> Result<String, Refusal> {
         let tenant = self.entrance.tenant(headers).await?;
@@ -234,7 +234,7 @@ impl Service {
             .entrance
             .read_gzip(&tenant, headers, body, BODY_BYTES_MAX);
         let (body, mut share) = read.await.map_err(refused)?;
-        let request: Request<'_> = serde_json::from_slice(&body)
+        let request: FirehoseRequest<'_> = serde_json::from_slice(&body)
             .map_err(|error| refused(Refusal::invalid("malformed", error.to_string())))?;
         let (lines, undecoded) = self.lines(headers, &request, &mut share).map_err(refused)?;
         // A retry would not fix these records.
@@ -256,8 +256,8 @@ impl Service {
     fn lines(
         &self,
         headers: &HeaderMap,
-        request: &Request<'_>,
-        share: &mut Share,
+        request: &FirehoseRequest<'_>,
+        share: &mut RequestReservation,
     ) -> Result<(Vec<Line>, u64), Refusal> {
         let mut times = UniqueTimestamps::default();
         if self.keeps_time {
@@ -277,7 +277,7 @@ impl Service {
             let subscription = if !data.starts_with(&[0x1f, 0x8b, 8]) {
                 None
             } else {
-                match serde_json::from_slice::<Subscription>(&inflate(&data, share)?) {
+                match serde_json::from_slice::<CloudWatchPayload>(&inflate(&data, share)?) {
                     Ok(subscription) => Some(subscription),
                     Err(_) => {
                         undecoded += 1;
@@ -313,7 +313,7 @@ impl Service {
 /// Converts a subscription's events to entries. `times` supplies timestamps where an event's own is
 /// missing or unused.
 fn events(
-    subscription: Subscription,
+    subscription: CloudWatchPayload,
     keeps_time: bool,
     times: &mut UniqueTimestamps,
 ) -> Vec<Entry> {
@@ -341,8 +341,8 @@ fn nanoseconds(milliseconds: i64) -> i64 {
     milliseconds.saturating_mul(1_000_000)
 }
 
-fn inflate(body: &Bytes, share: &mut Share) -> Result<Bytes, Refusal> {
-    let inflated = Codec::Gzip.inflate(body, BODY_BYTES_MAX, &mut |bytes| share.take(bytes));
+fn inflate(body: &Bytes, share: &mut RequestReservation) -> Result<Bytes, Refusal> {
+    let inflated = Codec::Gzip.inflate(body, BODY_BYTES_MAX, &mut |bytes| share.try_grow(bytes));
     Ok(inflated.map_err(|error| share.undo(&error))?.bytes)
 }
 
@@ -410,7 +410,7 @@ mod tests {
 
     #[test]
     fn record_data_may_contain_json_escapes() {
-        let request: Request<'_> =
+        let request: FirehoseRequest<'_> =
             serde_json::from_str(r#"{"records": [{"data": "\/w=="}]}"#).unwrap();
         assert_eq!(request.records[0].data, "/w==");
     }

@@ -34,7 +34,7 @@ use common::{
 use engine::{
     batch::{Entry, Labels, Loki},
     graph::{self, ComponentContext, ComponentError, Health},
-    relabel::Rules,
+    relabel::RelabelRules,
 };
 use futures::future::try_join_all;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::AUTHORIZATION};
@@ -47,10 +47,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     super::LogsReceiver,
-    labeler::Labeler,
-    outlet::{Attached, Outlet, Refused},
-    positions::Positions,
+    labeler::EntryLabeler,
+    positions::PositionStore,
     positions_file,
+    source_output::{AttachedState, PipelineRefused, SourceOutput},
 };
 use crate::{now, text};
 
@@ -219,15 +219,15 @@ impl graph::Component for Component {
             labels, zone_id, ..
         } = &self.arguments;
         let log = self.ctx.services().log();
-        let positions = Positions::open(log, self.ctx.id(), ["nanoseconds"]).await?;
+        let positions = PositionStore::open(log, self.ctx.id(), ["nanoseconds"]).await?;
         let position = positions.of(xxh3_64(zone_id.as_bytes()).max(1))?;
-        let mut labeler = Labeler::with_job(&self.ctx, labels, Rules::default());
+        let mut labeler = EntryLabeler::with_job(&self.ctx, labels, RelabelRules::default());
         labeler.begin();
-        let zone = Zone {
+        let zone = ZonePoller {
             api: env::var("ALLOY_CLOUDFLARE_API_URL").unwrap_or_else(|_| API.to_owned()),
             fields: self.arguments.fields()?,
             labels: labeler.finish().unwrap_or_default(),
-            outlet: Outlet::new(&self.ctx, &self.arguments.forward_to),
+            outlet: SourceOutput::new(&self.ctx, &self.arguments.forward_to),
             entries: counter(
                 &self.ctx,
                 "loki_source_cloudflare_target_entries",
@@ -282,17 +282,17 @@ fn unix_time() -> Duration {
 }
 
 /// Fetches the logs of one zone.
-struct Zone<'z> {
+struct ZonePoller<'z> {
     component: &'z Component,
     api: String,
     fields: String,
     labels: Arc<Labels>,
-    outlet: Outlet,
+    outlet: SourceOutput,
     entries: Counter,
     last_end: Gauge,
 }
 
-impl Zone<'_> {
+impl ZonePoller<'_> {
     /// Fetches a time range, sorted by timestamp.
     async fn fetch(&self, from: Duration, until: Duration) -> Result<Vec<Entry>, ComponentError> {
         let parts = parts(from, until, self.component.arguments.workers);
@@ -368,12 +368,12 @@ impl Zone<'_> {
                     tally.add(change);
                 }
             } else {
-                let attached = Attached {
+                let attached = AttachedState {
                     notes,
-                    ..Attached::default()
+                    ..AttachedState::default()
                 };
                 let forwarded = self.outlet.forward(loki, attached).await;
-                forwarded.unwrap_or_else(Refused::skip);
+                forwarded.unwrap_or_else(PipelineRefused::skip);
                 self.entries.inc_by(count);
             }
             if is_last {

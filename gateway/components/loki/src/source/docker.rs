@@ -33,21 +33,23 @@ use std::{
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    docker::{Host, unused},
+    docker::{DockerHost, unused},
     meters::counter,
 };
-use container::Container;
+use container::ContainerTailer;
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
-    relabel::Rules,
+    relabel::RelabelRules,
 };
 use futures::future::join_all;
 use prometheus_client::metrics::counter::Counter;
 use syntax::{Object, Value};
 use tokio_util::sync::CancellationToken;
 
-use super::{super::LogsReceiver, outlet::Outlet, positions::Positions, positions_file};
+use super::{
+    super::LogsReceiver, positions::PositionStore, positions_file, source_output::SourceOutput,
+};
 
 /// The target label that identifies the container.
 const CONTAINER_ID: &str = "__meta_docker_container_id";
@@ -78,7 +80,7 @@ pub struct Arguments {
     /// Relabeling rules to apply to each entry. They see the target's labels, and `stdout` or
     /// `stderr` in `__meta_docker_container_log_stream`. Streams that a rule drops are not read.
     #[attr(default)]
-    relabel_rules: Rules,
+    relabel_rules: RelabelRules,
     /// Containers to read, as exported by `discovery.docker` and identified by
     /// `__meta_docker_container_id`. A container that appears in several targets is read once.
     #[attr]
@@ -96,7 +98,7 @@ impl Arguments {
                 "must be greater than 0",
             ));
         }
-        let host = Host::parse(&self.host);
+        let host = DockerHost::parse(&self.host);
         host.map(drop)
             .map_err(|why| ArgumentError::new("host", why))
     }
@@ -133,7 +135,7 @@ pub struct Exports {}
 /// The `loki.source.docker` component.
 pub struct Component {
     arguments: Arguments,
-    host: Host,
+    host: DockerHost,
     client: HttpClient,
     ctx: ComponentContext,
 }
@@ -141,10 +143,10 @@ pub struct Component {
 /// State shared by all container readers.
 struct SharedState {
     component: Arc<Component>,
-    positions: Positions<2>,
+    positions: PositionStore<2>,
     /// Positions imported from Alloy or Promtail, as Unix seconds by container ID.
     imported: HashMap<String, String>,
-    outlet: Outlet,
+    outlet: SourceOutput,
     entries: Counter,
     errors: Counter,
 }
@@ -155,7 +157,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
-            host: Host::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
+            host: DockerHost::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
             client: HttpClient::new(&arguments.client())?,
             arguments,
             ctx,
@@ -180,9 +182,9 @@ impl graph::Component for Component {
         let log = self.ctx.services().log().clone();
         let metric = |name, help| counter(&self.ctx, name, help);
         let shared = SharedState {
-            positions: Positions::open(&log, self.ctx.id(), ["time", "lines"]).await?,
+            positions: PositionStore::open(&log, self.ctx.id(), ["time", "lines"]).await?,
             imported: self.imported().await?,
-            outlet: Outlet::new(&self.ctx, &self.arguments.forward_to),
+            outlet: SourceOutput::new(&self.ctx, &self.arguments.forward_to),
             entries: metric(
                 "loki_source_docker_target_entries",
                 "Log entries read from containers",
@@ -195,10 +197,10 @@ impl graph::Component for Component {
         };
         let containers = self.arguments.containers();
         let containers = containers.into_iter();
-        let containers = containers.map(|(id, target)| Container::new(&shared, id, target));
+        let containers = containers.map(|(id, target)| ContainerTailer::new(&shared, id, target));
         let mut containers = containers.collect::<Result<Vec<_>, _>>()?;
         shared.forget(&containers);
-        let follow = join_all(containers.iter_mut().map(Container::follow));
+        let follow = join_all(containers.iter_mut().map(ContainerTailer::follow));
         tokio::select! {
             () = stop.cancelled() => {}
             // All containers are gone, or there were none.
@@ -223,8 +225,8 @@ impl Component {
 
 impl SharedState {
     /// Evicts the oldest positions of removed containers beyond [`REMOVED_MAX`].
-    fn forget(&self, containers: &[Container<'_>]) {
-        let keys: BTreeSet<u64> = containers.iter().flat_map(Container::keys).collect();
+    fn forget(&self, containers: &[ContainerTailer<'_>]) {
+        let keys: BTreeSet<u64> = containers.iter().flat_map(ContainerTailer::keys).collect();
         // Each container has one position per stream.
         self.positions
             .retain_latest(2 * REMOVED_MAX, |key| keys.contains(&key));

@@ -25,7 +25,10 @@ use common::{
     ArgumentError,
     charset::Charset,
     clock,
-    files::{FilePositions, Logs, Pattern, Search, Source, StartPosition, TailContext},
+    files::{
+        FilePositions, GlobSearch, LabeledPattern, StartPosition, TailContext, TailSource,
+        TailedFiles,
+    },
 };
 use encoding_rs::UTF_8;
 use engine::{
@@ -34,11 +37,13 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
 };
 use lines::FileLines;
-use metrics::Metrics;
-use tail::Start;
+use metrics::FileSourceMetrics;
+use tail::TailStart;
 use tokio_util::sync::CancellationToken;
 
-use super::{outlet::Outlet, pending::Pending, positions::Position, positions_file};
+use super::{
+    pending::PendingEntries, positions::TargetPosition, positions_file, source_output::SourceOutput,
+};
 use crate::{LogsReceiver, labels::INTERNAL};
 
 /// Arguments of `loki.source.file`.
@@ -69,7 +74,7 @@ pub struct Arguments {
     tail_from_end: bool,
     /// Configures reading of compressed files.
     #[block]
-    decompression: Option<Decompression>,
+    decompression: Option<DecompressionBlock>,
     /// Configures glob matching of paths.
     #[block]
     file_match: Option<FileMatch>,
@@ -94,7 +99,7 @@ pub enum OnError {
 
 /// A compression format.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum CompressionFormat {
     /// gzip (RFC 1952).
     #[keyword("gz")]
     Gzip,
@@ -106,25 +111,25 @@ pub enum Format {
     Bzip2,
 }
 
-impl From<Format> for tail::Format {
-    fn from(format: Format) -> Self {
+impl From<CompressionFormat> for tail::ArchiveFormat {
+    fn from(format: CompressionFormat) -> Self {
         match format {
-            Format::Gzip => Self::Gzip,
-            Format::Zlib => Self::Zlib,
-            Format::Bzip2 => Self::Bzip2,
+            CompressionFormat::Gzip => Self::Gzip,
+            CompressionFormat::Zlib => Self::Zlib,
+            CompressionFormat::Bzip2 => Self::Bzip2,
         }
     }
 }
 
 /// Configures reading of compressed files.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Decompression {
+pub struct DecompressionBlock {
     /// Whether the files are compressed.
     #[attr]
     enabled: bool,
     /// Compression format: `gz`, `z` or `bz2`.
     #[attr]
-    format: Format,
+    format: CompressionFormat,
     /// How long to wait before reading a new file, which may still be being written.
     #[attr(default = "0s")]
     initial_delay: Duration,
@@ -184,7 +189,8 @@ impl Arguments {
         self.charset()
             .map_err(|error| ArgumentError::new("encoding", error))?;
         if self.file_match.as_ref().is_some_and(|block| block.enabled) {
-            Pattern::all(&self.targets).map_err(|error| ArgumentError::new("targets", error))?;
+            LabeledPattern::all(&self.targets)
+                .map_err(|error| ArgumentError::new("targets", error))?;
         }
         Ok(())
     }
@@ -239,11 +245,11 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let files = Files::new(&self.arguments, &self.ctx).await?;
-        let mut logs = Logs::new(Arc::new(files));
+        let files = TailerContext::new(&self.arguments, &self.ctx).await?;
+        let mut logs = TailedFiles::new(Arc::new(files));
         let found = self.arguments.file_match.as_ref();
         let mut patterns = match found.filter(|block| block.enabled) {
-            Some(block) => Some(Search::new(
+            Some(block) => Some(GlobSearch::new(
                 &self.arguments.targets,
                 block.ignore_older_than,
                 block.sync_period,
@@ -257,7 +263,7 @@ impl graph::Component for Component {
             tokio::select! {
                 () = stop.cancelled() => break,
                 targets = next(patterns.as_mut()) => logs.follow(named(&targets?)).await?,
-                () = logs.until_due() => logs.look().await?,
+                () = logs.until_due() => logs.poll_files().await?,
             }
         }
         logs.end().await;
@@ -266,7 +272,7 @@ impl graph::Component for Component {
 }
 
 /// Waits for the next glob search. Never returns if glob matching is disabled.
-async fn next(patterns: Option<&mut Search>) -> Result<Vec<Target>, ComponentError> {
+async fn next(patterns: Option<&mut GlobSearch>) -> Result<Vec<Target>, ComponentError> {
     match patterns {
         Some(patterns) => Ok(patterns.find().await?),
         None => std::future::pending().await,
@@ -274,19 +280,19 @@ async fn next(patterns: Option<&mut Search>) -> Result<Vec<Target>, ComponentErr
 }
 
 /// State shared by the tailers of a component.
-struct Files {
+struct TailerContext {
     work: TailContext,
-    outlet: Outlet,
-    metrics: Metrics,
+    outlet: SourceOutput,
+    metrics: FileSourceMetrics,
     charset: Charset,
-    options: tail::Options,
+    options: tail::TailOptions,
     legacy: LegacyOffsets,
     on_legacy_error: OnError,
     /// Unread files created before this time are read from the end.
     from_end_before: Option<u64>,
 }
 
-impl Files {
+impl TailerContext {
     async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let places = FilePositions::open(ctx.services().log(), ctx.id()).await?;
         let archives = arguments.decompression.as_ref();
@@ -299,9 +305,9 @@ impl Files {
         let charset = arguments.charset()?;
         Ok(Self {
             work: TailContext::new(places, pauses),
-            outlet: Outlet::new(ctx, &arguments.forward_to),
-            metrics: Metrics::new(ctx),
-            options: tail::Options {
+            outlet: SourceOutput::new(ctx, &arguments.forward_to),
+            metrics: FileSourceMetrics::new(ctx),
+            options: tail::TailOptions {
                 encoding: charset.encoding,
                 format: archives.map(|block| block.format.into()),
                 initial_delay: archives.map_or(Duration::ZERO, |block| block.initial_delay),
@@ -316,14 +322,14 @@ impl Files {
     }
 }
 
-impl Source for Files {
+impl TailSource for TailerContext {
     type Lines = FileLines;
 
     fn work(&self) -> &TailContext {
         &self.work
     }
 
-    fn options(&self, _: &str) -> tail::Options {
+    fn options(&self, _: &str) -> tail::TailOptions {
         self.options
     }
 
@@ -331,7 +337,7 @@ impl Source for Files {
         let from_end = match self.legacy.of(path, labels) {
             Some(Some(offset)) => {
                 let before = self.legacy.before;
-                return StartPosition::At(Start::Offset { offset, before });
+                return StartPosition::At(TailStart::Offset { offset, before });
             }
             Some(None) => match self.on_legacy_error {
                 OnError::Skip => return StartPosition::Never,
@@ -341,12 +347,12 @@ impl Source for Files {
             None => self.from_end_before,
         };
         from_end.map_or(StartPosition::Beginning, |before| {
-            StartPosition::At(Start::End { before })
+            StartPosition::At(TailStart::End { before })
         })
     }
 
-    fn lines(&self, path: &str, labels: &Labels, position: Position<5>) -> FileLines {
-        let pending = Pending::new(self.outlet.clone(), labels.clone(), position);
+    fn lines(&self, path: &str, labels: &Labels, position: TargetPosition<5>) -> FileLines {
+        let pending = PendingEntries::new(self.outlet.clone(), labels.clone(), position);
         FileLines::new(pending, self.charset.clone(), self.metrics.of(path))
     }
 
@@ -380,7 +386,7 @@ impl LegacyOffsets {
         Ok(Self::new(named, clock::nanoseconds()))
     }
 
-    fn new(entries: Vec<positions_file::Entry>, before: u64) -> Self {
+    fn new(entries: Vec<positions_file::PositionEntry>, before: u64) -> Self {
         let mut offsets: HashMap<String, Vec<(String, Option<u64>)>> = HashMap::new();
         for entry in entries {
             let offset = entry.value.trim().parse().ok();

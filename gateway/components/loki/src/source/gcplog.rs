@@ -35,7 +35,7 @@ use common::{
 };
 use engine::{
     graph::{self, ComponentContext, ComponentError},
-    relabel::Rules,
+    relabel::RelabelRules,
 };
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
@@ -54,18 +54,18 @@ pub struct Arguments {
     /// entries also have `__gcp_message_id`, `__gcp_subscription_name` and
     /// `__gcp_attributes_<name>`.
     #[attr(default)]
-    relabel_rules: Rules,
+    relabel_rules: RelabelRules,
     /// Pulls entries from a subscription.
     #[block]
-    pull: Option<Pull>,
+    pull: Option<PullBlock>,
     /// Accepts entries that Pub/Sub pushes to `/gcp/api/v1/push`.
     #[block]
-    push: Option<Push>,
+    push: Option<PushBlock>,
 }
 
 /// Configures a pull subscription.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Pull {
+pub struct PullBlock {
     /// Google Cloud project ID.
     #[attr]
     project_id: String,
@@ -84,12 +84,12 @@ pub struct Pull {
     use_incoming_timestamp: bool,
     /// Limits how much is pulled at once.
     #[block]
-    limit: Option<Limit>,
+    limit: Option<LimitBlock>,
 }
 
 /// Limits how much is pulled at once.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Limit {
+pub struct LimitBlock {
     /// Maximum size of unacknowledged messages.
     #[attr(
         default = "1GiB",
@@ -103,7 +103,7 @@ pub struct Limit {
 
 /// Configures the server for a push subscription.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Push {
+pub struct PushBlock {
     /// How long to wait for in-flight requests on shutdown.
     #[attr(default = "30s", unused = "in-flight requests always complete")]
     graceful_shutdown_timeout: Duration,

@@ -21,13 +21,13 @@ mod chunks;
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use chunks::Chunks;
+use chunks::ChunkAssembler;
 use common::{ArgumentError, meters::counter};
 use engine::{
     batch::{Codec, Entry, Labels, Loki},
     graph::{self, ComponentContext, ComponentError},
     net::{Address, listener::has_port},
-    relabel::Rules,
+    relabel::RelabelRules,
 };
 use prometheus_client::metrics::counter::Counter;
 use serde_json::Value as Json;
@@ -36,8 +36,8 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::LogsReceiver,
     UniqueTimestamps,
-    labeler::Labeler,
-    outlet::{Attached, Drops, Outlet, Refused},
+    labeler::EntryLabeler,
+    source_output::{AttachedState, Drops, PipelineRefused, SourceOutput},
 };
 
 /// Maximum UDP packet size.
@@ -75,7 +75,7 @@ pub struct Arguments {
     /// `__gelf_message_level`, `__gelf_message_host`, `__gelf_message_version` and
     /// `__gelf_message_facility`.
     #[attr(default)]
-    relabel_rules: Rules,
+    relabel_rules: RelabelRules,
     /// Whether to use the message's timestamp instead of the time of receipt.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
@@ -120,8 +120,9 @@ impl graph::Component for Component {
         let Some(socket) = socket.datagrams() else {
             return Err("listener is not a UDP socket".into());
         };
-        let outlet = Outlet::new(&self.ctx, &self.arguments.forward_to).without_backpressure();
-        let (mut reader, mut chunks) = (Reader::new(&self), Chunks::default());
+        let outlet =
+            SourceOutput::new(&self.ctx, &self.arguments.forward_to).without_backpressure();
+        let (mut reader, mut chunks) = (GelfDecoder::new(&self), ChunkAssembler::default());
         let mut buffer = vec![0; DATAGRAM_BYTES];
         while !stop.is_cancelled() {
             tokio::select! {
@@ -138,12 +139,12 @@ impl graph::Component for Component {
             outlet.refused("incomplete", std::mem::take(&mut chunks.lost));
             let (lines, drops) = reader.take();
             if lines.entries() > 0 || !drops.is_empty() {
-                let attached = Attached {
+                let attached = AttachedState {
                     drops,
-                    ..Attached::default()
+                    ..AttachedState::default()
                 };
                 let forwarded = outlet.forward(lines, attached).await;
-                forwarded.unwrap_or_else(Refused::skip);
+                forwarded.unwrap_or_else(PipelineRefused::skip);
             }
         }
         Ok(())
@@ -151,8 +152,8 @@ impl graph::Component for Component {
 }
 
 /// Converts messages to entries.
-struct Reader {
-    labeler: Labeler,
+struct GelfDecoder {
+    labeler: EntryLabeler,
     keeps_time: bool,
     times: UniqueTimestamps,
     lines: Vec<(Arc<Labels>, Entry)>,
@@ -161,12 +162,12 @@ struct Reader {
     errors: Counter,
 }
 
-impl Reader {
+impl GelfDecoder {
     fn new(component: &Component) -> Self {
         let Component { arguments, ctx } = component;
         let job = BTreeMap::from([("job".to_owned(), ctx.id().to_string())]);
         Self {
-            labeler: Labeler::new(job, arguments.relabel_rules.clone()),
+            labeler: EntryLabeler::new(job, arguments.relabel_rules.clone()),
             keeps_time: arguments.use_incoming_timestamp,
             times: UniqueTimestamps::default(),
             lines: Vec::new(),
@@ -259,7 +260,7 @@ mod tests {
         let text = "forward_to = []\nuse_incoming_timestamp = true";
         let arguments = common::testing::decode(text).unwrap();
         let component = Component::build(arguments, ctx).unwrap();
-        let mut reader = Reader::new(&component);
+        let mut reader = GelfDecoder::new(&component);
         let message =
             r#"{"version":"1.1","host":"web","short_message":"hi","timestamp":1.5,"level":3}"#;
         let mut zlib = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());

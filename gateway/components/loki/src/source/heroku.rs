@@ -28,16 +28,16 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    blocks::http_server::{GrpcServer, HttpServer, Receiver},
-    entrance::PushIngest,
+    blocks::http_server::{GrpcServer, HttpRequestHandler, HttpServer},
     meters::counter,
-    tenant::Tenant,
+    push_ingest::PushIngest,
+    tenant::TenantBlock,
 };
 use engine::{
     batch::{Batch, Context, Entry, Labels, Loki, Payload, Refusal, Signal},
     graph::{self, ComponentContext, ComponentError},
-    net::answer::{Answer, only_post, plain, refuse},
-    relabel::Rules,
+    net::response::{Answer, only_post, plain, refuse},
+    relabel::RelabelRules,
 };
 use http::{Method, StatusCode, request::Parts};
 use hyper::body::Incoming;
@@ -45,7 +45,7 @@ use percent_encoding::percent_decode_str;
 use prometheus_client::metrics::counter::Counter;
 use tokio_util::sync::CancellationToken;
 
-use super::{super::LogsReceiver, UniqueTimestamps, labeler::Labeler};
+use super::{super::LogsReceiver, UniqueTimestamps, labeler::EntryLabeler};
 use crate::{fanout, text};
 
 /// Maximum request size. Heroku sends at most one megabyte.
@@ -71,7 +71,7 @@ pub struct Arguments {
     /// `__heroku_drain_app`, `__heroku_drain_proc` and `__heroku_drain_log_id`, and the drain URL's
     /// query parameters as `__heroku_drain_param_<name>`.
     #[attr(default)]
-    relabel_rules: Rules,
+    relabel_rules: RelabelRules,
     /// Whether to use the message's timestamp instead of the time of receipt.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
@@ -112,14 +112,14 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let Arguments { http, labels, .. } = &self.arguments;
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
-        let tenant = Tenant {
+        let tenant = TenantBlock {
             header: "X-Scope-OrgID".to_owned(),
         };
         let rules = self.arguments.relabel_rules.clone();
-        let service = Service {
+        let service = DrainService {
             entrance: PushIngest::new(&self.ctx, Signal::Logs, http, Some(&tenant), outputs)?,
             keeps_time: self.arguments.use_incoming_timestamp,
-            labeler: Mutex::new(Labeler::with_job(&self.ctx, labels, rules)),
+            labeler: Mutex::new(EntryLabeler::with_job(&self.ctx, labels, rules)),
             entries: counter(
                 &self.ctx,
                 "loki_source_heroku_drain_entries",
@@ -136,17 +136,17 @@ impl graph::Component for Component {
 }
 
 /// The request handler.
-struct Service {
+struct DrainService {
     entrance: PushIngest,
     keeps_time: bool,
-    labeler: Mutex<Labeler>,
+    labeler: Mutex<EntryLabeler>,
     entries: Counter,
     errors: Counter,
 }
 
 /// A drain message: length-prefixed syslog without structured data.
 #[derive(Debug, PartialEq, Eq)]
-struct Message<'m> {
+struct DrainMessage<'m> {
     time: Option<i64>,
     host: &'m str,
     app: &'m str,
@@ -155,7 +155,7 @@ struct Message<'m> {
     text: &'m [u8],
 }
 
-impl Receiver for Service {
+impl HttpRequestHandler for DrainService {
     async fn answer(&self, head: &Parts, body: Incoming) -> Answer {
         match (head.uri.path(), &head.method) {
             ("/healthy", &Method::GET) => return plain(StatusCode::OK, ""),
@@ -170,7 +170,7 @@ impl Receiver for Service {
     }
 }
 
-impl Service {
+impl DrainService {
     async fn ingest(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
         let tenant = self.entrance.tenant(&head.headers).await?;
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
@@ -247,7 +247,7 @@ fn parameters(query: &str) -> Vec<(String, String)> {
 }
 
 /// Parses the next message and advances `rest`.
-fn next<'m>(rest: &mut &'m [u8]) -> Result<Option<Message<'m>>, String> {
+fn next<'m>(rest: &mut &'m [u8]) -> Result<Option<DrainMessage<'m>>, String> {
     if rest.is_empty() {
         return Ok(None);
     }
@@ -269,7 +269,7 @@ fn next<'m>(rest: &mut &'m [u8]) -> Result<Option<Message<'m>>, String> {
     let time = time.and_then(|time| time.parse::<jiff::Timestamp>().ok());
     let time = time.map(SystemTime::from);
     let time = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    Ok(Some(Message {
+    Ok(Some(DrainMessage {
         time: time.and_then(|time| i64::try_from(time.as_nanos()).ok()),
         host: host.unwrap_or_default(),
         app: app.unwrap_or_default(),
@@ -294,7 +294,7 @@ mod tests {
         let both = one + &two;
         let mut rest = both.as_bytes();
         let message = next(&mut rest).unwrap().unwrap();
-        let expected = Message {
+        let expected = DrainMessage {
             time: Some(1_655_131_943_621_815_000),
             host: "host",
             app: "app",

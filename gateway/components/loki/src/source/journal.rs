@@ -32,15 +32,15 @@ use std::{
 use common::{
     ArgumentError, go_json,
     meters::counter,
-    senders::available::{self, read_more},
+    socket_listener::available::{self, read_more},
 };
-use cursor::Cursor;
+use cursor::JournalCursor;
 use engine::{
     batch::{self, Labels, Loki},
     graph::{self, ComponentContext, ComponentError},
-    relabel::Rules,
+    relabel::RelabelRules,
 };
-use export::{Entry, Export};
+use export::{ExportDecoder, JournalEntry};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
@@ -53,10 +53,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    labeler::Labeler,
-    outlet::{Attached, Drops, Outlet, Refused},
-    positions::{Position, Positions},
+    labeler::EntryLabeler,
+    positions::{PositionStore, TargetPosition},
     positions_file,
+    source_output::{AttachedState, Drops, PipelineRefused, SourceOutput},
 };
 use crate::LogsReceiver;
 
@@ -103,7 +103,7 @@ pub struct Arguments {
     /// Relabeling rules to apply to each entry. They see each journal field as
     /// `__journal_<lowercase name>`, and the priority name as `__journal_priority_keyword`.
     #[attr(default)]
-    relabel_rules: Rules,
+    relabel_rules: RelabelRules,
     /// Imports the starting position, for use when the component has no saved cursor.
     #[block]
     legacy_position: Option<LegacyPosition>,
@@ -161,15 +161,15 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let log = self.ctx.services().log().clone();
-        let positions = Positions::open(&log, self.ctx.id(), cursor::NAMES).await?;
+        let positions = PositionStore::open(&log, self.ctx.id(), cursor::NAMES).await?;
         let position = positions.of(KEY)?;
-        let known = position.get().map(Cursor);
+        let known = position.get().map(JournalCursor);
         let start = match (known, &self.arguments.legacy_position) {
             (Some(known), _) => Some(known),
             (None, legacy) => {
                 let left = positions_file::cursors_of_alloy(&self.ctx).await?;
                 let left = left.get(&**self.ctx.id());
-                match (left.and_then(|left| Cursor::parse(left)), legacy) {
+                match (left.and_then(|left| JournalCursor::parse(left)), legacy) {
                     (None, Some(legacy)) => legacy.cursor(&self.ctx).await?,
                     (left, _) => left,
                 }
@@ -179,7 +179,7 @@ impl graph::Component for Component {
         let (Some(entries), Some(stderr)) = (process.stdout.take(), process.stderr.take()) else {
             return Err("failed to capture the output of journalctl".into());
         };
-        let reader = Reader::new(&self.arguments, &self.ctx, position, start);
+        let reader = JournalConverter::new(&self.arguments, &self.ctx, position, start);
         let reads = async { tokio::join!(reader.read(entries), last_error(stderr)) };
         let (ended, last_error) = tokio::select! {
             () = stop.cancelled() => return Ok(()),
@@ -193,7 +193,7 @@ impl graph::Component for Component {
 
 impl Component {
     /// Starts `journalctl` at the cursor, or at `max_age` if the cursor is missing or older.
-    async fn start(&self, start: Option<Cursor>) -> Result<Child, String> {
+    async fn start(&self, start: Option<JournalCursor>) -> Result<Child, String> {
         let arguments = &self.arguments;
         let now = SystemTime::now();
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -202,7 +202,8 @@ impl Component {
         } else {
             now.saturating_sub(arguments.max_age)
         };
-        let is_young = |cursor: &Cursor| Duration::from_micros(cursor.microseconds()) >= oldest;
+        let is_young =
+            |cursor: &JournalCursor| Duration::from_micros(cursor.microseconds()) >= oldest;
         let mut command = Command::new("journalctl");
         // Without `--merge`, `--follow` omits entries from earlier boots.
         command.args(["--follow", "--merge", "--no-tail", "--no-pager", "--quiet"]);
@@ -243,14 +244,14 @@ impl Component {
 
 impl LegacyPosition {
     /// Returns the imported cursor, or `None` if the file or the job does not exist.
-    async fn cursor(&self, ctx: &ComponentContext) -> Result<Option<Cursor>, String> {
+    async fn cursor(&self, ctx: &ComponentContext) -> Result<Option<JournalCursor>, String> {
         Ok(self.find(positions_file::named(ctx, &self.file).await?))
     }
 
-    fn find(&self, entries: Vec<positions_file::Entry>) -> Option<Cursor> {
+    fn find(&self, entries: Vec<positions_file::PositionEntry>) -> Option<JournalCursor> {
         let name = format!("cursor-{}", self.name);
         let entry = entries.into_iter().find(|entry| entry.name == name);
-        entry.and_then(|entry| Cursor::parse(&entry.value))
+        entry.and_then(|entry| JournalCursor::parse(&entry.value))
     }
 }
 
@@ -272,13 +273,13 @@ struct ErrorLabels {
 }
 
 /// Converts journal entries to log entries.
-struct Reader {
+struct JournalConverter {
     format_as_json: bool,
-    labeler: Labeler,
-    outlet: Outlet,
-    position: Position<8>,
+    labeler: EntryLabeler,
+    outlet: SourceOutput,
+    position: TargetPosition<8>,
     /// The last ingested entry, which `journalctl` outputs again.
-    taken: Option<Cursor>,
+    taken: Option<JournalCursor>,
     /// Scratch buffer for label names.
     name: String,
     lines: Counter,
@@ -287,12 +288,12 @@ struct Reader {
     drops: Drops,
 }
 
-impl Reader {
+impl JournalConverter {
     fn new(
         arguments: &Arguments,
         ctx: &ComponentContext,
-        position: Position<8>,
-        taken: Option<Cursor>,
+        position: TargetPosition<8>,
+        taken: Option<JournalCursor>,
     ) -> Self {
         let mut labels = arguments.labels.clone();
         let job = || ctx.id().to_string();
@@ -311,8 +312,8 @@ impl Reader {
         };
         Self {
             format_as_json: arguments.format_as_json,
-            labeler: Labeler::new(labels, arguments.relabel_rules.clone()),
-            outlet: Outlet::new(ctx, &arguments.forward_to),
+            labeler: EntryLabeler::new(labels, arguments.relabel_rules.clone()),
+            outlet: SourceOutput::new(ctx, &arguments.forward_to),
             position,
             taken,
             name: String::new(),
@@ -329,7 +330,7 @@ impl Reader {
 
     /// Reads until end of input. Each batch is on disk before the next is read.
     async fn read(mut self, mut from: ChildStdout) -> io::Result<()> {
-        let (mut export, mut entry) = (Export::default(), Entry::default());
+        let (mut export, mut entry) = (ExportDecoder::default(), JournalEntry::default());
         loop {
             if available::read(&mut from, export.buffer()).await? == 0 {
                 return Ok(());
@@ -348,7 +349,7 @@ impl Reader {
         }
     }
 
-    async fn forward(&mut self, loki: Loki, last: Option<Cursor>) {
+    async fn forward(&mut self, loki: Loki, last: Option<JournalCursor>) {
         let notes = last.map(|cursor| self.position.to(cursor.0));
         let notes = notes.unwrap_or_default();
         let (lines, drops) = (loki.entries(), std::mem::take(&mut self.drops));
@@ -358,18 +359,18 @@ impl Reader {
             }
             return;
         }
-        let attached = Attached {
+        let attached = AttachedState {
             notes,
             drops,
-            ..Attached::default()
+            ..AttachedState::default()
         };
         let forwarded = self.outlet.forward(loki, attached).await;
-        forwarded.unwrap_or_else(Refused::skip);
+        forwarded.unwrap_or_else(PipelineRefused::skip);
         self.lines.inc_by(lines);
     }
 
     /// Converts one entry. Returns `None` if it has no message or relabeling drops it.
-    fn line(&mut self, entry: &mut Entry) -> Option<(Arc<Labels>, batch::Entry)> {
+    fn line(&mut self, entry: &mut JournalEntry) -> Option<(Arc<Labels>, batch::Entry)> {
         let fields = &mut entry.fields;
         let line = if self.format_as_json {
             json(fields)
@@ -404,7 +405,7 @@ impl Reader {
             self.without_labels.inc();
             return self.dropped("empty_labels");
         }
-        let microseconds = entry.cursor.map_or(0, Cursor::microseconds);
+        let microseconds = entry.cursor.map_or(0, JournalCursor::microseconds);
         let line = batch::Entry {
             timestamp_nanoseconds: i64::try_from(microseconds.saturating_mul(1000))
                 .unwrap_or(i64::MAX),
@@ -415,7 +416,7 @@ impl Reader {
     }
 }
 
-impl Reader {
+impl JournalConverter {
     fn dropped<T>(&mut self, reason: &'static str) -> Option<T> {
         *self.drops.entry(reason).or_default() += 1;
         None
@@ -465,7 +466,7 @@ mod tests {
         let text = "positions:\n  /var/log/a: \"12\"\n  cursor-journal: s=1;i=2;b=3;m=4;t=5;x=6\n";
         assert_eq!(
             legacy.find(positions_file::read(text)),
-            Cursor::parse("s=1;i=2;b=3;m=4;t=5;x=6")
+            JournalCursor::parse("s=1;i=2;b=3;m=4;t=5;x=6")
         );
         assert_eq!(
             legacy.find(positions_file::read("positions:\n  cursor-other: s=1\n")),

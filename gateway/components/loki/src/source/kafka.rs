@@ -29,20 +29,20 @@ use std::{
 use common::{
     ArgumentError, azure,
     blocks::http_client::TlsConfig,
-    kafka::{Access, check_brokers, keep_reading, wanted, with_password},
+    kafka::{KafkaConnectionConfig, check_brokers, keep_reading, wanted, with_password},
     meters::counter,
 };
 use engine::{
     batch::{Entry, Labels, Loki},
     graph::{self, ComponentContext, ComponentError, Health},
-    relabel::Rules,
+    relabel::RelabelRules,
 };
 use kafka::{
-    balance::Strategy,
-    cluster::{End, Partition},
-    consumer::{self, Fetch, Options, Reader},
-    records::{Read, Record},
-    sasl::Sasl,
+    balance::AssignmentStrategy,
+    cluster::{PartitionEnd, PartitionId},
+    consumer::{self, ConsumerOptions, FetchLimits, RecordHandler},
+    records::{ConsumedRecord, FetchedRecords},
+    sasl::SaslMechanism,
 };
 use prometheus_client::metrics::counter::Counter;
 use syntax::Secret;
@@ -52,9 +52,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     super::LogsReceiver,
     UniqueTimestamps,
-    labeler::Labeler,
-    outlet::{Attached, Drops, Outlet, Refused},
-    positions::{Position, Positions},
+    labeler::EntryLabeler,
+    positions::{PositionStore, TargetPosition},
+    source_output::{AttachedState, Drops, PipelineRefused, SourceOutput},
 };
 
 /// Maximum fetch size. Each fetch is one WAL commit.
@@ -91,7 +91,7 @@ pub struct Arguments {
     /// `__meta_kafka_message_offset` and `__meta_kafka_message_key`, which is `none` for records
     /// without a key.
     #[attr(default)]
-    relabel_rules: Rules,
+    relabel_rules: RelabelRules,
     /// Whether to use the record's timestamp instead of the time at which it is read.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
@@ -101,13 +101,13 @@ pub struct Arguments {
     version: String,
     /// Configures authentication with the brokers.
     #[block(default)]
-    authentication: Authentication,
+    authentication: AuthenticationBlock,
 }
 
 /// Configures authentication with the brokers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Authentication {
+pub struct AuthenticationBlock {
     /// Authentication type: `none`, `ssl` or `sasl`.
     #[attr(default = "none")]
     r#type: String,
@@ -154,7 +154,7 @@ pub struct OAuthConfig {
     token_provider: String,
 }
 
-impl Authentication {
+impl AuthenticationBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.r#type.as_str() {
             "" | "none" | "ssl" => Ok(()),
@@ -181,7 +181,7 @@ impl Authentication {
 }
 
 impl SaslConfig {
-    fn sasl(&self) -> Result<Sasl, ComponentError> {
+    fn sasl(&self) -> Result<SaslMechanism, ComponentError> {
         let mechanism = match self.mechanism.as_str() {
             "" => "PLAIN",
             mechanism => mechanism,
@@ -193,7 +193,7 @@ impl SaslConfig {
         }
         match &self.oauth_config {
             Some(config) if config.token_provider == "azure" => {
-                Ok(azure::tokens(&config.scopes).map(Sasl::Token)?)
+                Ok(azure::tokens(&config.scopes).map(SaslMechanism::Token)?)
             }
             Some(config) => Err(format!(
                 "oauth_config.token_provider {:?} is not supported: use \"azure\"",
@@ -217,25 +217,25 @@ impl Arguments {
             .map_err(|why| ArgumentError::new("assignor", why))
     }
 
-    fn strategy(&self) -> Result<Strategy, String> {
+    fn strategy(&self) -> Result<AssignmentStrategy, String> {
         let strategy = match self.assignor.as_str() {
-            "" => Some(Strategy::Range),
-            name => Strategy::named(name),
+            "" => Some(AssignmentStrategy::Range),
+            name => AssignmentStrategy::named(name),
         };
         strategy
-            .filter(|strategy| *strategy != Strategy::CooperativeSticky)
+            .filter(|strategy| *strategy != AssignmentStrategy::CooperativeSticky)
             .ok_or_else(|| {
                 let name = &self.assignor;
                 format!("is {name:?}, expected \"range\", \"roundrobin\" or \"sticky\"")
             })
     }
 
-    fn options(&self) -> Result<Options, ComponentError> {
+    fn options(&self) -> Result<ConsumerOptions, ComponentError> {
         let group = match self.group_id.as_str() {
             "" => "promtail",
             group => group,
         };
-        Ok(Options {
+        Ok(ConsumerOptions {
             group: group.to_owned(),
             instance: None,
             wanted: wanted(&self.topics)?,
@@ -244,8 +244,8 @@ impl Arguments {
             heartbeat_interval: Duration::from_secs(3),
             rebalance_timeout: Duration::from_secs(60),
             commit_interval: Duration::from_secs(1),
-            initial: End::Earliest,
-            fetch: Fetch {
+            initial: PartitionEnd::Earliest,
+            fetch: FetchLimits {
                 bytes_min: 1,
                 wait_max: Duration::from_millis(500),
                 bytes_max: FETCH_BYTES,
@@ -255,7 +255,7 @@ impl Arguments {
         })
     }
 
-    fn access(&self) -> Result<Access, ComponentError> {
+    fn access(&self) -> Result<KafkaConnectionConfig, ComponentError> {
         let authentication = &self.authentication;
         let tls = authentication.tls().map(|tls| {
             let client = tls.client(&[])?;
@@ -265,10 +265,10 @@ impl Arguments {
             "sasl" => Some(authentication.sasl_config.sasl()?),
             _ => None,
         };
-        Ok(Access {
+        Ok(KafkaConnectionConfig {
             tls: tls.transpose()?,
             sasl,
-            ..Access::new(&self.brokers, "corten")
+            ..KafkaConnectionConfig::new(&self.brokers, "corten")
         })
     }
 }
@@ -312,45 +312,45 @@ impl Component {
     async fn read(&self, stop: &CancellationToken) -> Result<(), ComponentError> {
         let cluster = self.arguments.access()?.cluster();
         let options = self.arguments.options()?;
-        let lines = Lines::new(self, &options.group).await?;
+        let lines = RecordConverter::new(self, &options.group).await?;
         let ended = consumer::run(&cluster, &options, &lines, stop).await;
         Ok(ended.map_err(|error| error.to_string())?)
     }
 }
 
 /// Converts records to entries.
-struct Lines {
+struct RecordConverter {
     ctx: ComponentContext,
     group: String,
-    outlet: Outlet,
+    outlet: SourceOutput,
     keeps_time: bool,
-    positions: Positions<2>,
-    state: Mutex<State>,
+    positions: PositionStore<2>,
+    state: Mutex<ConverterState>,
     entries: Counter,
 }
 
-struct State {
-    labeler: Labeler,
+struct ConverterState {
+    labeler: EntryLabeler,
     times: UniqueTimestamps,
     /// This consumer's member ID.
     member: String,
-    positions: BTreeMap<Partition, Position<2>>,
+    positions: BTreeMap<PartitionId, TargetPosition<2>>,
 }
 
-impl Lines {
+impl RecordConverter {
     async fn new(component: &Component, group: &str) -> Result<Self, ComponentError> {
         let Component { arguments, ctx } = component;
         let (labels, rules) = (&arguments.labels, arguments.relabel_rules.clone());
         let names = ["committed", "taken"];
-        let positions = Positions::open(ctx.services().log(), ctx.id(), names).await?;
+        let positions = PositionStore::open(ctx.services().log(), ctx.id(), names).await?;
         Ok(Self {
             ctx: ctx.clone(),
             group: group.to_owned(),
-            outlet: Outlet::new(ctx, &arguments.forward_to),
+            outlet: SourceOutput::new(ctx, &arguments.forward_to),
             keeps_time: arguments.use_incoming_timestamp,
             positions,
-            state: Mutex::new(State {
-                labeler: Labeler::with_job(ctx, labels, rules),
+            state: Mutex::new(ConverterState {
+                labeler: EntryLabeler::with_job(ctx, labels, rules),
                 times: UniqueTimestamps::default(),
                 member: String::new(),
                 positions: BTreeMap::new(),
@@ -363,12 +363,12 @@ impl Lines {
         })
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
+    fn state(&self) -> std::sync::MutexGuard<'_, ConverterState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the WAL metadata updates that move a partition's position to `next`.
-    fn notes(&self, partition: &Partition, next: i64) -> Vec<(wal::PersistentCounter, u64)> {
+    fn notes(&self, partition: &PartitionId, next: i64) -> Vec<(wal::PersistentCounter, u64)> {
         let state = self.state();
         let Some(position) = state.positions.get(partition) else {
             return Vec::new();
@@ -377,7 +377,7 @@ impl Lines {
         position.to([committed, next.cast_unsigned()])
     }
 
-    fn gather(&self, read: Vec<(Partition, Read)>) -> (Loki, Drops) {
+    fn gather(&self, read: Vec<(PartitionId, FetchedRecords)>) -> (Loki, Drops) {
         let mut state = self.state();
         let state = &mut *state;
         state.times.catch_up();
@@ -410,10 +410,10 @@ impl Lines {
 
 /// Returns an entry's labels, or `None` if relabeling drops it.
 fn labels(
-    state: &mut State,
+    state: &mut ConverterState,
     group: &str,
-    partition: &Partition,
-    record: &Record,
+    partition: &PartitionId,
+    record: &ConsumedRecord,
 ) -> Option<Arc<Labels>> {
     let has_rules = state.labeler.has_rules();
     let set = state.labeler.begin();
@@ -433,8 +433,8 @@ fn labels(
     state.labeler.finish()
 }
 
-impl Reader for Lines {
-    fn assigned(&self, member: &str, partitions: &[Partition]) {
+impl RecordHandler for RecordConverter {
+    fn assigned(&self, member: &str, partitions: &[PartitionId]) {
         self.state().member = member.to_owned();
         let partitions = partitions.len();
         tracing::info!(partitions, member, "joined the consumer group");
@@ -443,8 +443,8 @@ impl Reader for Lines {
         )));
     }
 
-    fn start(&self, partition: &Partition, committed: Option<i64>) -> Option<i64> {
-        let Partition { topic, number } = partition;
+    fn start(&self, partition: &PartitionId, committed: Option<i64>) -> Option<i64> {
+        let PartitionId { topic, number } = partition;
         let key = xxh3_64(format!("{}\0{topic}\0{number}", self.group).as_bytes());
         match self.positions.of(key.max(1)) {
             Ok(position) => {
@@ -463,7 +463,7 @@ impl Reader for Lines {
         }
     }
 
-    async fn take(&self, read: Vec<(Partition, Read)>) {
+    async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {
         let notes = read.iter();
         let notes = notes.flat_map(|(partition, read)| self.notes(partition, read.next));
         let notes: Vec<(wal::PersistentCounter, u64)> = notes.collect();
@@ -475,17 +475,17 @@ impl Reader for Lines {
             }
             return;
         }
-        let attached = Attached {
+        let attached = AttachedState {
             notes,
             drops,
-            ..Attached::default()
+            ..AttachedState::default()
         };
         let forwarded = self.outlet.forward(loki, attached).await;
-        forwarded.unwrap_or_else(Refused::skip);
+        forwarded.unwrap_or_else(PipelineRefused::skip);
         self.entries.inc_by(lines);
     }
 
-    fn committed(&self, partition: &Partition, next: i64) {
+    fn committed(&self, partition: &PartitionId, next: i64) {
         let state = self.state();
         if let Some(position) = state.positions.get(partition)
             && let Some([_, taken]) = position.get()

@@ -99,7 +99,7 @@ impl graph::Component for Component {
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
         self.ctx
             .reload_state::<TailerState>()
-            .show(&self.containers)
+            .debug_info(&self.containers)
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

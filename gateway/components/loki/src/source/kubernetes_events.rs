@@ -33,17 +33,17 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
 };
 use kube::Client;
-use line::Format;
+use line::LineFormat;
 use syntax::{Object, Value};
 use tokio_util::sync::CancellationToken;
-use watch::Watch;
+use watch::NamespaceEventWatch;
 
 use super::{
     health::HealthErrors,
-    outlet::Outlet,
-    positions::Position,
+    positions::TargetPosition,
     positions_file,
-    readers::{ReaderState, Readers, Source},
+    readers::{ReaderFactory, ReaderManager, ReaderState},
+    source_output::SourceOutput,
 };
 use crate::LogsReceiver;
 
@@ -62,8 +62,8 @@ pub struct Arguments {
     #[attr(default = "loki.source.kubernetes_events")]
     job_name: String,
     /// Format of the lines: `logfmt` or `json`.
-    #[attr(default = Format::Logfmt)]
-    log_format: Format,
+    #[attr(default = LineFormat::Logfmt)]
+    log_format: LineFormat,
     /// Namespaces to watch. If empty, all namespaces are watched.
     #[attr(default)]
     namespaces: Vec<String>,
@@ -110,10 +110,10 @@ pub struct Component {
 type LastEventTimes = Arc<Mutex<BTreeMap<String, u64>>>;
 
 /// State shared by all namespace watchers.
-struct Events {
+struct EventSource {
     arguments: Arguments,
     client: Client,
-    outlet: Outlet,
+    outlet: SourceOutput,
     wal: wal::Wal,
     /// Value of the `instance` label.
     instance: Arc<str>,
@@ -124,27 +124,27 @@ struct Events {
     left: HashMap<String, String>,
 }
 
-impl Events {
+impl EventSource {
     fn times(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
         self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Source<2> for Events {
+impl ReaderFactory<2> for EventSource {
     const NAMES: [&'static str; 2] = ["time", "version"];
 
     /// A namespace name. Empty means all namespaces.
     type Target = String;
-    type Reader = Watch;
+    type Reader = NamespaceEventWatch;
 
     fn reader(
         self: &Arc<Self>,
         namespace: &String,
-        position: Position<2>,
+        position: TargetPosition<2>,
         _: Option<watch::ReusableState>,
         load: LoadMeter,
-    ) -> Watch {
-        Watch::new(self.clone(), namespace.clone(), position, load)
+    ) -> NamespaceEventWatch {
+        NamespaceEventWatch::new(self.clone(), namespace.clone(), position, load)
     }
 }
 
@@ -180,9 +180,9 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let arguments = &self.arguments;
-        let events = Events {
+        let events = EventSource {
             client: arguments.client.access()?.connect(Arc::new(())).await?,
-            outlet: Outlet::new(&self.ctx, &arguments.forward_to),
+            outlet: SourceOutput::new(&self.ctx, &arguments.forward_to),
             wal: self.ctx.services().log().clone(),
             instance: self.ctx.id().clone(),
             times: self.times.clone(),
@@ -192,7 +192,7 @@ impl graph::Component for Component {
         };
         let kept = self.ctx.reload_state::<EventReaderState>().0.clone();
         let clustering = arguments.clustering.as_ref();
-        let readers = Readers::new(&self.ctx, Arc::new(events), kept, clustering);
+        let readers = ReaderManager::new(&self.ctx, Arc::new(events), kept, clustering);
         let mut readers = readers.await?;
         let mut namespaces = arguments.namespaces.clone();
         if namespaces.is_empty() {
@@ -206,7 +206,7 @@ impl graph::Component for Component {
 
 /// State that is kept across reloads.
 #[derive(Default)]
-struct EventReaderState(Arc<ReaderState<Events, 2>>);
+struct EventReaderState(Arc<ReaderState<EventSource, 2>>);
 
 #[cfg(test)]
 mod tests {

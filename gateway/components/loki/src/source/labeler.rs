@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use engine::{
     batch::Labels,
     graph::ComponentContext,
-    relabel::{Rules, Scratch},
+    relabel::{RelabelRules, RelabelScratch},
 };
 use protos::prometheus::LabelSet;
 
@@ -14,19 +14,19 @@ use crate::labels::INTERNAL;
 
 /// Computes entry labels.
 #[derive(Debug, Default)]
-pub(super) struct Labeler {
+pub(super) struct EntryLabeler {
     fixed: BTreeMap<String, String>,
-    rules: Rules,
+    rules: RelabelRules,
     set: LabelSet,
-    scratch: Scratch,
+    scratch: RelabelScratch,
     /// The last input and its result. Consecutive entries usually have the same metadata.
     known: Option<(LabelSet, Option<Arc<Labels>>)>,
     /// The last labels that were not dropped.
     last: Arc<Labels>,
 }
 
-impl Labeler {
-    pub(super) fn new(fixed: BTreeMap<String, String>, rules: Rules) -> Self {
+impl EntryLabeler {
+    pub(super) fn new(fixed: BTreeMap<String, String>, rules: RelabelRules) -> Self {
         Self {
             fixed,
             rules,
@@ -34,12 +34,12 @@ impl Labeler {
         }
     }
 
-    /// Like [`Labeler::new`], but without labels and rules it sets `job` to the component ID,
+    /// Like [`EntryLabeler::new`], but without labels and rules it sets `job` to the component ID,
     /// because Loki rejects entries without labels.
     pub(super) fn with_job(
         ctx: &ComponentContext,
         fixed: &BTreeMap<String, String>,
-        rules: Rules,
+        rules: RelabelRules,
     ) -> Self {
         let mut fixed = fixed.clone();
         if fixed.is_empty() && rules.is_empty() {
@@ -93,25 +93,28 @@ impl Labeler {
 
 #[cfg(test)]
 mod tests {
-    use engine::relabel::{Action, Rule, Settings};
+    use engine::relabel::{RelabelAction, RelabelRule, RuleSettings};
 
     use super::*;
 
     #[test]
     fn rules_see_internal_labels_but_entries_do_not() {
         let rule = |action, regex: &str| {
-            let settings = Settings {
+            let settings = RuleSettings {
                 action,
                 source_labels: vec!["__level".to_owned()],
                 regex: regex.to_owned(),
                 target_label: "level".to_owned(),
-                ..Settings::default()
+                ..RuleSettings::default()
             };
-            Rule::new(settings).unwrap()
+            RelabelRule::new(settings).unwrap()
         };
-        let rules = Rules::new([rule(Action::Drop, "debug"), rule(Action::Replace, "(.*)")]);
+        let rules = RelabelRules::new([
+            rule(RelabelAction::Drop, "debug"),
+            rule(RelabelAction::Replace, "(.*)"),
+        ]);
         let fixed = BTreeMap::from([("job".to_owned(), "a".to_owned())]);
-        let mut labeler = Labeler::new(fixed, rules);
+        let mut labeler = EntryLabeler::new(fixed, rules);
         let mut label = |level| {
             labeler.begin().set("__level", level);
             labeler.finish()

@@ -22,7 +22,7 @@ mod readers;
 mod resume;
 pub mod syslog;
 
-use common::{outlet, positions};
+use common::{positions, source_output};
 
 use crate::now;
 

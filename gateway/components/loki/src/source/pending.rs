@@ -3,8 +3,8 @@
 use engine::batch::{Entry, Labels, Loki, Stream};
 
 use super::{
-    outlet::{Attached, Outlet, Refused},
-    positions::Position,
+    positions::TargetPosition,
+    source_output::{AttachedState, PipelineRefused, SourceOutput},
 };
 
 /// Maximum number of entries per batch.
@@ -15,23 +15,23 @@ const BATCH_BYTES: usize = 1 << 20;
 
 /// An entry and its source position.
 #[derive(Debug)]
-pub(super) struct Line<const N: usize> {
+pub(super) struct PendingLine<const N: usize> {
     pub(super) entry: Entry,
     /// The position after the line.
     pub(super) end: [u64; N],
 }
 
 /// The buffered entries of one stream, and its committed position.
-pub(super) struct Pending<const N: usize> {
-    outlet: Outlet,
+pub(super) struct PendingEntries<const N: usize> {
+    outlet: SourceOutput,
     labels: Labels,
-    position: Position<N>,
-    lines: Vec<Line<N>>,
+    position: TargetPosition<N>,
+    lines: Vec<PendingLine<N>>,
     bytes: usize,
 }
 
-impl<const N: usize> Pending<N> {
-    pub(super) fn new(outlet: Outlet, labels: Labels, position: Position<N>) -> Self {
+impl<const N: usize> PendingEntries<N> {
+    pub(super) fn new(outlet: SourceOutput, labels: Labels, position: TargetPosition<N>) -> Self {
         Self {
             outlet,
             labels,
@@ -42,7 +42,7 @@ impl<const N: usize> Pending<N> {
     }
 
     /// The committed position.
-    pub(super) fn position(&self) -> &Position<N> {
+    pub(super) fn position(&self) -> &TargetPosition<N> {
         &self.position
     }
 
@@ -50,7 +50,7 @@ impl<const N: usize> Pending<N> {
         self.lines.is_empty()
     }
 
-    pub(super) fn add(&mut self, line: Line<N>) {
+    pub(super) fn add(&mut self, line: PendingLine<N>) {
         self.bytes += line.entry.line.len();
         self.lines.push(line);
     }
@@ -76,9 +76,9 @@ impl<const N: usize> Pending<N> {
         let Some(last) = self.lines.last() else {
             return 0;
         };
-        let attached = Attached {
+        let attached = AttachedState {
             notes: self.position.to(last.end),
-            ..Attached::default()
+            ..AttachedState::default()
         };
         let entries = self.lines.iter().map(|line| line.entry.clone());
         let stream = Stream {
@@ -87,7 +87,7 @@ impl<const N: usize> Pending<N> {
         };
         let loki = Loki::new(vec![stream]);
         let forwarded = self.outlet.forward(loki, attached).await;
-        forwarded.unwrap_or_else(Refused::skip);
+        forwarded.unwrap_or_else(PipelineRefused::skip);
         let taken = self.lines.len();
         self.clear();
         taken

@@ -25,14 +25,14 @@ use std::{
 
 use common::{
     kubernetes::{
-        Connection, SelectorBlock, ServerArguments,
-        pod::Pod,
-        watch::{self, Events, WatchStatus, WatchedObjects, Watches},
+        ApiServerConnection, SelectorBlock, ServerArguments,
+        pod::CachedPod,
+        watch::{self, WatchEventCounters, WatchFactory, WatchStatus, WatchedObjects},
     },
     sharding::Clustering,
 };
 use engine::graph::{self, ComponentContext, ComponentError};
-use find::{ReconcileReport, Snapshot};
+use find::{ClusterSnapshot, ReconcileReport};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::core::Selector;
 use resource::PodLogs;
@@ -43,7 +43,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     health::HealthErrors,
     pods::{NamedContainer, PodLogSource, TailerOptions, TailerState, named, targets},
-    readers::Readers,
+    readers::ReaderManager,
 };
 use crate::LogsReceiver;
 
@@ -128,16 +128,16 @@ pub struct Component {
 }
 
 /// The watched objects.
-struct Cluster {
+struct PodLogsWatches {
     pod_logs: WatchedObjects<PodLogs>,
     namespaces: WatchedObjects<Namespace>,
-    pods: WatchedObjects<Pod>,
+    pods: WatchedObjects<CachedPod>,
 }
 
-impl Cluster {
+impl PodLogsWatches {
     /// Waits for the initial lists and returns a snapshot.
-    async fn snapshot(&self) -> Snapshot {
-        Snapshot {
+    async fn snapshot(&self) -> ClusterSnapshot {
+        ClusterSnapshot {
             pod_logs: self.pod_logs.objects().await,
             namespaces: self.namespaces.objects().await,
             pods: self.pods.objects().await,
@@ -167,8 +167,13 @@ impl graph::Component for Component {
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
         let found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
         let (containers, reports) = &*found;
-        let resources = reports.iter().map(|report| ("pod_logs", report.show()));
-        let targets = self.ctx.reload_state::<TailerState>().show(containers);
+        let resources = reports
+            .iter()
+            .map(|report| ("pod_logs", report.debug_info()));
+        let targets = self
+            .ctx
+            .reload_state::<TailerState>()
+            .debug_info(containers);
         resources.chain(targets).collect()
     }
 
@@ -205,25 +210,25 @@ impl Component {
         &self,
         board: &Arc<WatchStatus>,
         tasks: &mut JoinSet<()>,
-    ) -> Result<Cluster, ComponentError> {
-        let connection = &Connection::to(&self.arguments.client.access()?).await?;
-        let mut watches = Watches {
+    ) -> Result<PodLogsWatches, ComponentError> {
+        let connection = &ApiServerConnection::to(&self.arguments.client.access()?).await?;
+        let mut watches = WatchFactory {
             connection,
             board,
             tasks,
         };
-        let events = Events::default();
-        let resources = watch::Selector {
+        let events = WatchEventCounters::default();
+        let resources = watch::WatchSelector {
             label: self.arguments.selector.selector()?.to_string(),
-            ..watch::Selector::default()
+            ..watch::WatchSelector::default()
         };
-        let pods = watch::Selector {
+        let pods = watch::WatchSelector {
             field: self.arguments.node_filter.fields()?,
-            ..watch::Selector::default()
+            ..watch::WatchSelector::default()
         };
-        Ok(Cluster {
+        Ok(PodLogsWatches {
             pod_logs: watches.everywhere(&resources, &events),
-            namespaces: watches.everywhere(&watch::Selector::default(), &events),
+            namespaces: watches.everywhere(&watch::WatchSelector::default(), &events),
             pods: watches.everywhere(&pods, &events),
         })
     }
@@ -231,9 +236,9 @@ impl Component {
     /// Reconciles the readers after every change. Returns when a reader fails.
     async fn follow(
         &self,
-        cluster: &Cluster,
+        cluster: &PodLogsWatches,
         (board, health): (&WatchStatus, &HealthErrors),
-        readers: &mut Readers<PodLogSource, 3>,
+        readers: &mut ReaderManager<PodLogSource, 3>,
     ) -> String {
         loop {
             let snapshot = tokio::select! {

@@ -20,7 +20,7 @@ const CURSOR: &str = "cursor-";
 
 /// An entry of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct PositionEntry {
     /// A path or a cursor name.
     pub(super) name: String,
     /// The target's labels, such as `{job="a"}`. Only Alloy writes them.
@@ -33,7 +33,7 @@ pub(super) struct Entry {
 ///
 /// # Errors
 /// Fails if the file exists but cannot be read.
-pub(super) async fn of_alloy(ctx: &ComponentContext) -> Result<Vec<Entry>, String> {
+pub(super) async fn of_alloy(ctx: &ComponentContext) -> Result<Vec<PositionEntry>, String> {
     let Some(storage) = ctx.services().storage() else {
         return Ok(Vec::new());
     };
@@ -57,7 +57,7 @@ pub(super) async fn cursors_of_alloy(
 }
 
 /// Returns the cursors by name.
-pub(super) fn cursors(entries: Vec<Entry>) -> HashMap<String, String> {
+pub(super) fn cursors(entries: Vec<PositionEntry>) -> HashMap<String, String> {
     let cursors = entries.into_iter().filter_map(|entry| {
         let name = entry.name.strip_prefix(CURSOR)?;
         Some((name.to_owned(), entry.value))
@@ -69,7 +69,10 @@ pub(super) fn cursors(entries: Vec<Entry>) -> HashMap<String, String> {
 ///
 /// # Errors
 /// Fails if the file exists but cannot be read.
-pub(super) async fn named(ctx: &ComponentContext, path: &str) -> Result<Vec<Entry>, String> {
+pub(super) async fn named(
+    ctx: &ComponentContext,
+    path: &str,
+) -> Result<Vec<PositionEntry>, String> {
     if path.is_empty() {
         return Ok(Vec::new());
     }
@@ -85,7 +88,7 @@ pub(super) async fn named(ctx: &ComponentContext, path: &str) -> Result<Vec<Entr
 ///
 /// # Errors
 /// Fails if the file exists but cannot be read.
-async fn read_file(path: &Path) -> Result<Vec<Entry>, String> {
+async fn read_file(path: &Path) -> Result<Vec<PositionEntry>, String> {
     match tokio::fs::read(path).await {
         Ok(text) => {
             let text = String::from_utf8_lossy(&text);
@@ -117,7 +120,7 @@ fn is_corrupt(text: &str) -> bool {
 }
 
 /// Parses a positions file. For a truncated file, returns the entries before the cut.
-pub(super) fn read(text: &str) -> Vec<Entry> {
+pub(super) fn read(text: &str) -> Vec<PositionEntry> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut parser = Parser::new_from_str(text);
     let mut next = move || Some(parser.next_event()?.ok()?.0);
@@ -132,7 +135,7 @@ pub(super) fn read(text: &str) -> Vec<Entry> {
         return entries;
     }
     loop {
-        let mut entry = Entry::default();
+        let mut entry = PositionEntry::default();
         match next() {
             Some(Event::Scalar(name, ..)) => entry.name = name.into_owned(),
             Some(Event::MappingStart(..)) => {

@@ -28,7 +28,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh64::xxh64;
 
-use super::positions::{Position, Positions};
+use super::positions::{PositionStore, TargetPosition};
 
 /// Maximum number of targets per component. Each has a task and usually a connection.
 const TARGETS_MAX: usize = 100_000;
@@ -46,7 +46,7 @@ const REMOVED_MAX: usize = 10_000;
 
 /// A kind of target. A position consists of `N` numbers, the first of which is a Unix time in
 /// nanoseconds.
-pub(super) trait Source<const N: usize>: Send + Sync + 'static {
+pub(super) trait ReaderFactory<const N: usize>: Send + Sync + 'static {
     /// The names of a position's numbers.
     const NAMES: [&'static str; N];
 
@@ -54,21 +54,21 @@ pub(super) trait Source<const N: usize>: Send + Sync + 'static {
     type Target: Clone + PartialEq + Send + Sync + 'static;
 
     /// The reader of one target.
-    type Reader: Reader;
+    type Reader: TargetReader;
 
     /// Creates a reader that resumes at `position` with the previous reader's state, and reports
     /// its load.
     fn reader(
         self: &Arc<Self>,
         target: &Self::Target,
-        position: Position<N>,
-        rest: Option<<Self::Reader as Reader>::ReusableState>,
+        position: TargetPosition<N>,
+        rest: Option<<Self::Reader as TargetReader>::ReusableState>,
         load: LoadMeter,
     ) -> Self::Reader;
 }
 
 /// Reads one target.
-pub(super) trait Reader: Send + 'static {
+pub(super) trait TargetReader: Send + 'static {
     /// State that the target's next reader can reuse, such as a connection.
     type ReusableState: Send + 'static;
 
@@ -80,12 +80,12 @@ pub(super) trait Reader: Send + 'static {
 }
 
 /// State that is kept across reloads.
-pub(super) struct ReaderState<S: Source<N>, const N: usize> {
-    positions: OnceLock<Arc<Positions<N>>>,
+pub(super) struct ReaderState<S: ReaderFactory<N>, const N: usize> {
+    positions: OnceLock<Arc<PositionStore<N>>>,
     /// The reusable state of stopped readers.
-    reusable: Mutex<HashMap<u64, <S::Reader as Reader>::ReusableState>>,
+    reusable: Mutex<HashMap<u64, <S::Reader as TargetReader>::ReusableState>>,
     /// The last known owner of each target.
-    seen: Mutex<HashMap<u64, Ownership>>,
+    seen: Mutex<HashMap<u64, TargetOwnership>>,
     /// The time of the last ownership change.
     since: Mutex<Instant>,
     handoffs: Arc<Handoffs>,
@@ -93,13 +93,13 @@ pub(super) struct ReaderState<S: Source<N>, const N: usize> {
 
 /// Which node reads a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ownership {
+enum TargetOwnership {
     Mine,
     /// Another node.
     Others,
 }
 
-impl<S: Source<N>, const N: usize> Default for ReaderState<S, N> {
+impl<S: ReaderFactory<N>, const N: usize> Default for ReaderState<S, N> {
     fn default() -> Self {
         Self {
             positions: OnceLock::new(),
@@ -111,7 +111,7 @@ impl<S: Source<N>, const N: usize> Default for ReaderState<S, N> {
     }
 }
 
-impl<S: Source<N>, const N: usize> ReaderState<S, N> {
+impl<S: ReaderFactory<N>, const N: usize> ReaderState<S, N> {
     /// Discards the readers' reusable state after a configuration change that invalidates it.
     pub(super) fn clear_reusable_state(&self) {
         lock(&self.reusable).clear();
@@ -119,11 +119,11 @@ impl<S: Source<N>, const N: usize> ReaderState<S, N> {
 }
 
 /// The readers of a component.
-pub(super) struct Readers<S: Source<N>, const N: usize> {
+pub(super) struct ReaderManager<S: ReaderFactory<N>, const N: usize> {
     ctx: ComponentContext,
     source: Arc<S>,
     kept: Arc<ReaderState<S, N>>,
-    positions: Arc<Positions<N>>,
+    positions: Arc<PositionStore<N>>,
     share: Shard,
     targets: HashMap<u64, (RingKey, S::Target)>,
     /// The targets that this node owns.
@@ -135,7 +135,7 @@ pub(super) struct Readers<S: Source<N>, const N: usize> {
     _inbox: Option<Open>,
 }
 
-impl<S: Source<N>, const N: usize> Readers<S, N> {
+impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
     /// Creates an empty set of readers.
     ///
     /// # Errors
@@ -150,7 +150,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         let positions = match kept.positions.get() {
             Some(positions) => positions.clone(),
             None => {
-                let opened = Positions::open(services.log(), ctx.id(), S::NAMES).await?;
+                let opened = PositionStore::open(services.log(), ctx.id(), S::NAMES).await?;
                 kept.positions.get_or_init(|| Arc::new(opened)).clone()
             }
         };
@@ -212,7 +212,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
     }
 
     /// Supervises the readers until one fails, and returns its error. It may be cancelled if
-    /// [`Readers::set`] or [`Readers::end`] is called next.
+    /// [`ReaderManager::set`] or [`ReaderManager::end`] is called next.
     pub(super) async fn work(&mut self) -> String {
         loop {
             tokio::select! {
@@ -272,7 +272,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             if self.mine.contains(&number) {
                 self.start(number);
             } else if self.share.is_active_elsewhere(self.targets[&number].0) {
-                lock(&self.kept.seen).insert(number, Ownership::Others);
+                lock(&self.kept.seen).insert(number, TargetOwnership::Others);
             }
         }
     }
@@ -292,9 +292,9 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         let load = self.share.workload().load_meter(key);
         let mut reader = self.source.reader(&target, position.clone(), rest, load);
         let may_be_known = match seen {
-            Some(Ownership::Mine) => false,
+            Some(TargetOwnership::Mine) => false,
             // This holds even if no other node is left.
-            Some(Ownership::Others) => true,
+            Some(TargetOwnership::Others) => true,
             None => self.share.has_others(),
         };
         let handoff = may_be_known.then(|| PositionHandoff {
@@ -302,7 +302,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             position,
             handoffs: self.kept.handoffs.clone(),
             since: *lock(&self.kept.since),
-            was_read: seen == Some(Ownership::Others),
+            was_read: seen == Some(TargetOwnership::Others),
         });
         let stop = CancellationToken::new();
         self.running.insert(number, (target, stop.clone()));
@@ -312,7 +312,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
                 if let Some(handoff) = handoff {
                     handoff.take().await;
                 }
-                lock(&kept.seen).insert(number, Ownership::Mine);
+                lock(&kept.seen).insert(number, TargetOwnership::Mine);
                 reader.follow().await;
                 // Keep the task alive while the target exists, so that it is not read again.
                 std::future::pending().await
@@ -339,7 +339,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             }
             return;
         }
-        lock(&self.kept.seen).insert(number, Ownership::Others);
+        lock(&self.kept.seen).insert(number, TargetOwnership::Others);
         let Ok(position) = self.positions.of(number) else {
             return;
         };
@@ -381,7 +381,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
 /// Waits for the position of a target that another node may have read.
 struct PositionHandoff<const N: usize> {
     number: u64,
-    position: Position<N>,
+    position: TargetPosition<N>,
     handoffs: Arc<Handoffs>,
     /// The time of the last ownership change.
     since: Instant,
@@ -413,7 +413,7 @@ impl<const N: usize> PositionHandoff<N> {
 }
 
 /// Adopts a handed-off position if it is later than the local one.
-fn adopt<const N: usize>(position: &Position<N>, received: Option<Handoff>) {
+fn adopt<const N: usize>(position: &TargetPosition<N>, received: Option<Handoff>) {
     let Some(mut text) = received.map(|received| received.text) else {
         return;
     };

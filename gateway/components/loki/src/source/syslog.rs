@@ -29,27 +29,27 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use common::{
     ArgumentError,
     blocks::http_client::TlsConfig,
-    failures::RateLimitedLog,
     meters::counter,
-    senders::{self, Way},
+    rate_limited_log::RateLimitedLog,
+    socket_listener::{self, ListenerContext},
 };
 use engine::{
     batch::Payload,
     graph::{self, ComponentContext, ComponentError},
-    net::{Address, Listener, listener::has_port, tls::Encryption},
-    relabel::Rules,
+    net::{Address, Listener, listener::has_port, tls::ServerTlsHandle},
+    relabel::RelabelRules,
 };
 use futures::future::{join_all, try_join_all};
 use hosts::HostCache;
 use prometheus_client::metrics::counter::Counter;
-use reader::{Peer, Reader};
-use stanza::syslog::{Cisco, Frames, Framing};
+use reader::{SyslogPeer, SyslogReader};
+use stanza::syslog::{CiscoOptions, FrameDecoder, FramingConfig};
 use syntax::{Object, Value};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     super::LogsReceiver,
-    outlet::{Drops, Outlet},
+    source_output::{Drops, SourceOutput},
 };
 
 /// Arguments of `loki.source.syslog`.
@@ -64,7 +64,7 @@ pub struct Arguments {
     /// `message_msg_id`, `message_msg_counter` and `message_sequence`. Unlike in Alloy, a `drop`
     /// rule drops the entry.
     #[attr(default)]
-    relabel_rules: Rules,
+    relabel_rules: RelabelRules,
     /// Configures a listener.
     #[block(name = "listener")]
     listeners: Vec<ListenerBlock>,
@@ -92,8 +92,8 @@ pub struct ListenerBlock {
     #[attr(default = 8192)]
     max_message_length: usize,
     /// Transport protocol: `tcp` or `udp`.
-    #[attr(default = Protocol::Tcp)]
-    protocol: Protocol,
+    #[attr(default = TransportProtocol::Tcp)]
+    protocol: TransportProtocol,
     /// Whether to assume the current year for RFC 3164 timestamps, which have none. If `false`,
     /// such messages get the time of receipt.
     #[attr(default = false)]
@@ -103,8 +103,8 @@ pub struct ListenerBlock {
     rfc5424_allow_empty_msg: bool,
     /// Message format. Messages in the other RFC format are detected and parsed too. Messages in
     /// neither format are ingested as plain text.
-    #[attr(default = Format::Rfc5424)]
-    syslog_format: Format,
+    #[attr(default = SyslogFormat::Rfc5424)]
+    syslog_format: SyslogFormat,
     /// Number of UDP senders whose host names are cached.
     #[attr(default = 128)]
     udp_host_cache_size: usize,
@@ -131,7 +131,7 @@ pub struct ListenerBlock {
 
 /// A transport protocol.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Protocol {
+pub enum TransportProtocol {
     /// TCP.
     #[keyword("tcp")]
     Tcp,
@@ -142,7 +142,7 @@ pub enum Protocol {
 
 /// A message format.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum SyslogFormat {
     /// RFC 5424.
     #[keyword("rfc5424")]
     Rfc5424,
@@ -186,7 +186,7 @@ pub struct CiscoComponents {
 
 impl CiscoComponents {
     fn check(&self) -> Result<(), ArgumentError> {
-        if self.parts() == Cisco::default() && !self.second_fractions {
+        if self.parts() == CiscoOptions::default() && !self.second_fractions {
             Err(ArgumentError::new(
                 "enable_all",
                 "or another argument must be true",
@@ -196,8 +196,8 @@ impl CiscoComponents {
         }
     }
 
-    fn parts(&self) -> Cisco {
-        Cisco {
+    fn parts(&self) -> CiscoOptions {
+        CiscoOptions {
             message_counter: self.enable_all || self.message_counter,
             sequence_number: self.enable_all || self.sequence_number,
             hostname: self.enable_all || self.hostname,
@@ -214,8 +214,8 @@ impl ListenerBlock {
             );
             return Err(ArgumentError::new("address", reason));
         }
-        let (format, is_raw) = (self.syslog_format, self.syslog_format == Format::Raw);
-        let not_5424 = format != Format::Rfc5424;
+        let (format, is_raw) = (self.syslog_format, self.syslog_format == SyslogFormat::Raw);
+        let not_5424 = format != SyslogFormat::Rfc5424;
         let without_effect = [
             (
                 "rfc5424_allow_empty_msg",
@@ -236,7 +236,7 @@ impl ListenerBlock {
             ),
             (
                 "rfc3164_cisco_components",
-                self.rfc3164_cisco_components.is_some() && format != Format::Rfc3164,
+                self.rfc3164_cisco_components.is_some() && format != SyslogFormat::Rfc3164,
             ),
         ];
         if let Some((argument, _)) = without_effect.into_iter().find(|(_, is_given)| *is_given) {
@@ -252,7 +252,7 @@ impl ListenerBlock {
         let Some(tls) = &self.tls_config else {
             return Vec::new();
         };
-        if self.protocol == Protocol::Udp {
+        if self.protocol == TransportProtocol::Udp {
             let why = "has no effect: TLS is not supported with protocol \"udp\"";
             return vec![("tls_config", why.to_owned())];
         }
@@ -265,25 +265,25 @@ impl ListenerBlock {
 
     fn place(&self) -> Address {
         match self.protocol {
-            Protocol::Tcp => Address::Tcp(self.address.clone()),
-            Protocol::Udp => Address::Udp(self.address.clone()),
+            TransportProtocol::Tcp => Address::Tcp(self.address.clone()),
+            TransportProtocol::Udp => Address::Udp(self.address.clone()),
         }
     }
 
-    fn encryption(&self) -> Result<Encryption, String> {
+    fn encryption(&self) -> Result<ServerTlsHandle, String> {
         let tls = self.tls_config.as_ref().map(TlsConfig::server).transpose();
-        tls.map(Encryption::from)
+        tls.map(ServerTlsHandle::from)
             .map_err(|error| format!("listener {}: {error}", self.address))
     }
 
-    fn framing(&self) -> Framing {
+    fn framing(&self) -> FramingConfig {
         let ends_with_zero = self
             .raw_format_options
             .is_some_and(|options| options.use_null_terminator_delimiter);
-        Framing {
+        FramingConfig {
             end: if ends_with_zero { 0 } else { b'\n' },
-            is_raw: self.syslog_format == Format::Raw,
-            is_datagram: self.protocol == Protocol::Udp,
+            is_raw: self.syslog_format == SyslogFormat::Raw,
+            is_datagram: self.protocol == TransportProtocol::Udp,
             message_bytes_max: positive(self.max_message_length, 8192),
         }
     }
@@ -315,8 +315,8 @@ pub struct Component {
 /// State shared by all connections of a listener.
 struct ListenerState {
     block: ListenerBlock,
-    rules: Rules,
-    way: Way,
+    rules: RelabelRules,
+    way: ListenerContext,
     counts: SyslogMetrics,
     component: Arc<str>,
     failures: RateLimitedLog,
@@ -355,7 +355,7 @@ impl graph::Component for Component {
         // Load the certificates now, so that invalid ones fail the reload.
         for block in &arguments.listeners {
             block.encryption()?;
-            if block.tls_config.is_some() && block.protocol == Protocol::Udp {
+            if block.tls_config.is_some() && block.protocol == TransportProtocol::Udp {
                 let (component, address) = (ctx.id(), &block.address);
                 tracing::warn!(%component, address, "tls_config has no effect: UDP is not encrypted");
             }
@@ -383,7 +383,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let outlet = Outlet::new(&self.ctx, &self.arguments.forward_to);
+        let outlet = SourceOutput::new(&self.ctx, &self.arguments.forward_to);
         let counts = SyslogMetrics::new(&self.ctx);
         let places = self.arguments.listeners.iter().map(ListenerBlock::place);
         let places: Vec<Address> = places.collect();
@@ -394,7 +394,7 @@ impl graph::Component for Component {
             let listener = ListenerState {
                 block: block.clone(),
                 rules: self.arguments.relabel_rules.clone(),
-                way: Way {
+                way: ListenerContext {
                     encryption: block.encryption()?,
                     memory: self.ctx.services().memory().clone(),
                     outlet: outlet.clone(),
@@ -418,33 +418,33 @@ impl graph::Component for Component {
 impl ListenerState {
     async fn listen(self: Arc<Self>, socket: Listener, stop: CancellationToken) {
         match self.block.protocol {
-            Protocol::Tcp => senders::serve(self, socket, stop).await,
-            Protocol::Udp => {
-                let datagrams = Datagrams {
-                    reader: Reader::new(self.clone()),
+            TransportProtocol::Tcp => socket_listener::serve(self, socket, stop).await,
+            TransportProtocol::Udp => {
+                let datagrams = SyslogDatagramReader {
+                    reader: SyslogReader::new(self.clone()),
                     hosts: HostCache::default(),
                 };
-                senders::receive(&*self, datagrams, &socket, &stop).await;
+                socket_listener::receive(&*self, datagrams, &socket, &stop).await;
             }
         }
     }
 }
 
-impl senders::Service for ListenerState {
-    type Reader = Connection;
+impl socket_listener::LineProtocol for ListenerState {
+    type Reader = SyslogConnection;
 
-    fn way(&self) -> &Way {
+    fn way(&self) -> &ListenerContext {
         &self.way
     }
 
-    async fn connection(self: &Arc<Self>, [peer, _]: [Option<SocketAddr>; 2]) -> Connection {
+    async fn connection(self: &Arc<Self>, [peer, _]: [Option<SocketAddr>; 2]) -> SyslogConnection {
         let peer = match peer {
             Some(address) if !self.rules.is_empty() => hosts::peer(address.ip()).await,
-            _ => Peer::default(),
+            _ => SyslogPeer::default(),
         };
-        Connection {
-            frames: Frames::new(self.block.framing()),
-            reader: Reader::new(self.clone()),
+        SyslogConnection {
+            frames: FrameDecoder::new(self.block.framing()),
+            reader: SyslogReader::new(self.clone()),
             peer,
         }
     }
@@ -459,13 +459,13 @@ impl senders::Service for ListenerState {
 }
 
 /// The reader of one TCP connection.
-struct Connection {
-    frames: Frames,
-    reader: Reader,
-    peer: Peer,
+struct SyslogConnection {
+    frames: FrameDecoder,
+    reader: SyslogReader,
+    peer: SyslogPeer,
 }
 
-impl senders::Reader for Connection {
+impl socket_listener::StreamParser for SyslogConnection {
     fn buffer(&mut self) -> &mut Vec<u8> {
         self.frames.buffer()
     }
@@ -486,12 +486,12 @@ impl senders::Reader for Connection {
 }
 
 /// The reader of a UDP socket.
-struct Datagrams {
-    reader: Reader,
+struct SyslogDatagramReader {
+    reader: SyslogReader,
     hosts: HostCache,
 }
 
-impl senders::Datagrams for Datagrams {
+impl socket_listener::DatagramParser for SyslogDatagramReader {
     fn bytes_max(&self) -> usize {
         // One extra byte reveals that a message is too long.
         self.reader.block().framing().message_bytes_max + 1
@@ -506,14 +506,14 @@ impl senders::Datagrams for Datagrams {
         let peer = if self.reader.needs_peer() {
             self.hosts.of(from.ip(), hosts_max).await
         } else {
-            Arc::new(Peer::default())
+            Arc::new(SyslogPeer::default())
         };
         let framing = self.reader.block().framing();
         let taken = bytes.len().min(framing.message_bytes_max);
         if taken < bytes.len() {
             self.reader.cut_off(taken);
         }
-        let mut frames = Frames::new(framing);
+        let mut frames = FrameDecoder::new(framing);
         frames.buffer().extend_from_slice(&bytes[..taken]);
         self.reader.read_all(&mut frames, &peer, false, true);
     }

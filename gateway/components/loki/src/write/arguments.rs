@@ -25,15 +25,15 @@ pub struct Arguments {
     pub max_streams: u64,
     /// A Loki to send lines to.
     #[block(name = "endpoint")]
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: Vec<EndpointBlock>,
     /// Alloy's WAL settings. Corten has one WAL for all components, which is always enabled.
     #[block]
-    pub wal: Option<Wal>,
+    pub wal: Option<WalBlock>,
 }
 
 /// Alloy's WAL settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Wal {
+pub struct WalBlock {
     /// Whether lines are written to disk before they are acknowledged.
     #[attr(
         default = true,
@@ -58,7 +58,7 @@ pub struct Wal {
 /// A Loki to send lines to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Endpoint {
+pub struct EndpointBlock {
     #[squash]
     pub push: PushEndpoint,
     /// Maximum uncompressed size of a request.
@@ -142,7 +142,7 @@ impl QueueConfig {
     }
 }
 
-impl Endpoint {
+impl EndpointBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         self.tenant()
             .map_err(|message| ArgumentError::new("tenant_id", message))?;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use common::blocks::push_endpoint::Pusher;
+use common::blocks::push_endpoint::PushClient;
 use engine::{
     batch::Tenant,
     delivery::{Destination, Request, SendFuture, Verdict, classify},
@@ -12,24 +12,27 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use protos::Signal;
 use tokio::time::Instant;
 
-use super::{arguments::Endpoint, metrics::WriteMetrics};
+use super::{arguments::EndpointBlock, metrics::WriteMetrics};
 
 /// A Loki endpoint.
-pub(super) struct Backend {
-    pusher: Pusher,
+pub(super) struct LokiBackend {
+    pusher: PushClient,
     retries_429: bool,
     timeout: Duration,
     metrics: WriteMetrics,
 }
 
-impl Backend {
+impl LokiBackend {
     /// Creates the client without connecting.
     ///
     /// # Errors
     /// Returns a message that names the invalid argument.
-    pub(super) fn new(endpoint: &Endpoint, metrics: WriteMetrics) -> Result<Self, ComponentError> {
+    pub(super) fn new(
+        endpoint: &EndpointBlock,
+        metrics: WriteMetrics,
+    ) -> Result<Self, ComponentError> {
         Ok(Self {
-            pusher: Pusher::new(&endpoint.push)?,
+            pusher: PushClient::new(&endpoint.push)?,
             retries_429: endpoint.push.retry_on_http_429,
             timeout: endpoint.push.remote_timeout,
             metrics,
@@ -89,7 +92,7 @@ impl Backend {
     }
 }
 
-impl Destination for Backend {
+impl Destination for LokiBackend {
     fn send(&self, request: Request) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }

@@ -7,14 +7,14 @@ use protos::loki::Writer;
 
 use super::{
     super::labels::{self, TENANT},
-    EncodedBatch, Rejected,
+    EncodedBatch, RejectedStream,
 };
 
 /// The maximum overhead of a line in a request: timestamp, field tags and lengths.
 const AROUND_LINE: usize = 32;
 
 /// Encodes the streams of one batch.
-pub(super) struct Encoder<'e> {
+pub(super) struct PushEncoder<'e> {
     external_labels: &'e [(String, String)],
     /// The maximum number of streams per tenant; 0 is unlimited.
     max_streams: usize,
@@ -29,7 +29,7 @@ struct RequestWriter {
     streams: HashSet<String>,
 }
 
-impl<'e> Encoder<'e> {
+impl<'e> PushEncoder<'e> {
     pub(super) fn new(
         external_labels: &'e [(String, String)],
         max_streams: usize,
@@ -96,7 +96,7 @@ impl<'e> Encoder<'e> {
 
     fn reject(&mut self, stream: &Stream, tenant: Tenant, reason: &'static str, message: String) {
         let bytes: usize = stream.entries.iter().map(size).sum();
-        self.made.rejected.push(Rejected {
+        self.made.rejected.push(RejectedStream {
             tenant,
             reason,
             message,
@@ -161,7 +161,7 @@ mod tests {
     fn groups_streams_by_tenant_and_adds_external_labels() {
         let external =
             [("cluster", "eu"), ("job", "fallback")].map(|(a, b)| (a.to_owned(), b.to_owned()));
-        let mut encoder = Encoder::new(&external, 0, 1 << 20);
+        let mut encoder = PushEncoder::new(&external, 0, 1 << 20);
         let fallback = Tenant::new("team").unwrap();
         for labels in [&[("job", "a")][..], &[("__tenant_id__", "b"), ("__x", "y")]] {
             encoder.add(&stream(labels, &["1", "2"]), &fallback);
@@ -182,7 +182,7 @@ mod tests {
     fn splits_requests_without_losing_lines() {
         let long = "x".repeat(500);
         let lines = vec![long.as_str(); 20];
-        let mut encoder = Encoder::new(&[], 0, 2000);
+        let mut encoder = PushEncoder::new(&[], 0, 2000);
         let tenant = Tenant::default();
         encoder.add(&stream(&[("a", "1")], &lines), &tenant);
         encoder.add(&stream(&[("a", "2")], &lines), &tenant);
@@ -207,14 +207,14 @@ mod tests {
 
     #[test]
     fn counts_streams_above_max_streams() {
-        let mut encoder = Encoder::new(&[], 2, 1 << 20);
+        let mut encoder = PushEncoder::new(&[], 2, 1 << 20);
         let tenant = Tenant::default();
         for value in ["1", "2", "3", "1"] {
             encoder.add(&stream(&[("a", value)], &["line"]), &tenant);
         }
         let made = encoder.finish();
         let [
-            Rejected {
+            RejectedStream {
                 reason,
                 entries,
                 bytes,
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn rejects_invalid_tenant_label() {
-        let mut encoder = Encoder::new(&[], 0, 1 << 20);
+        let mut encoder = PushEncoder::new(&[], 0, 1 << 20);
         let odd = stream(&[("__tenant_id__", "a/b")], &["line"]);
         encoder.add(&odd, &Tenant::default());
         let made = encoder.finish();

@@ -36,9 +36,9 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::{
         DebugMetrics,
-        handler::{ClientAuth, Handler, HandlerExports, ServerAuth},
+        handler::{AuthHandler, ClientAuth, HandlerExports, ServerAuth},
     },
-    users::{self, TenantRules, Users},
+    users::{self, TenantRules, UserRegistry},
 };
 
 /// How long the content of a credentials file is cached. It is short enough for rotation, and long
@@ -79,7 +79,7 @@ pub struct Arguments {
     debug_metrics: Option<DebugMetrics>,
     /// The users that receivers accept.
     #[block]
-    htpasswd: Option<Htpasswd>,
+    htpasswd: Option<HtpasswdBlock>,
 }
 
 /// The credentials that exporters send. Files take precedence over values, and are read again when
@@ -115,7 +115,7 @@ impl ClientBlock {
 /// Users in `htpasswd` format, one `name:password` per line. Passwords can be plain text, or
 /// bcrypt, MD5, SHA-1, SHA-256 crypt or SHA-512 crypt hashes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Htpasswd {
+pub struct HtpasswdBlock {
     /// Path of an htpasswd file. Changes take effect within a few seconds, without a reload.
     #[attr(file)]
     file: Option<String>,
@@ -124,7 +124,7 @@ pub struct Htpasswd {
     inline: Option<Secret>,
 }
 
-impl Htpasswd {
+impl HtpasswdBlock {
     /// The error for an htpasswd block without users.
     fn no_users_error(&self) -> String {
         match self.file.as_ref().filter(|path| !path.is_empty()) {
@@ -187,8 +187,8 @@ impl Arguments {
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
-    users: Arc<Users>,
-    handler: Handler,
+    users: Arc<UserRegistry>,
+    handler: AuthHandler,
 }
 
 impl graph::Component for Component {
@@ -196,14 +196,15 @@ impl graph::Component for Component {
     type Exports = HandlerExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let client = Client::new(&arguments)?.map(|client| Arc::new(client) as Arc<dyn ClientAuth>);
+        let client = BasicCredentials::new(&arguments)?
+            .map(|client| Arc::new(client) as Arc<dyn ClientAuth>);
         let rules = TenantRules {
             users_are_tenants: arguments
                 .users_are_tenants
                 .unwrap_or(arguments.htpasswd.is_some() || arguments.delegates.is_some()),
             delegates: arguments.delegates.clone(),
         };
-        let users = Arc::new(Users::new(ctx.id().clone(), rules));
+        let users = Arc::new(UserRegistry::new(ctx.id().clone(), rules));
         let file = arguments.htpasswd_file().map(read_file).transpose()?;
         users.replace(&arguments.users(file.as_deref().unwrap_or_default())?);
         if let Some(htpasswd) = &arguments.htpasswd
@@ -213,7 +214,7 @@ impl graph::Component for Component {
         }
         let server = (!users.is_empty()).then(|| users.clone() as Arc<dyn ServerAuth>);
         Ok(Self {
-            handler: Handler::auth(ctx.id(), client, server),
+            handler: AuthHandler::auth(ctx.id(), client, server),
             arguments,
             ctx,
             users,
@@ -297,24 +298,24 @@ fn read_file(path: &str) -> Result<String, String> {
     std::fs::read_to_string(path).map_err(|error| format!("cannot read {path}: {error}"))
 }
 
-struct Client {
-    username: Text,
-    password: Text,
+struct BasicCredentials {
+    username: ReloadableValue,
+    password: ReloadableValue,
 }
 
-impl Client {
+impl BasicCredentials {
     fn new(arguments: &Arguments) -> Result<Option<Self>, String> {
         let (username, password) = match &arguments.client_auth {
             Some(block) => (
-                Text::new(block.username_file.as_ref(), block.username.as_deref()),
-                Text::new(
+                ReloadableValue::new(block.username_file.as_ref(), block.username.as_deref()),
+                ReloadableValue::new(
                     block.password_file.as_ref(),
                     expose(block.password.as_ref()),
                 ),
             ),
             None => (
-                Text::new(None, arguments.username.as_deref()),
-                Text::new(None, expose(arguments.password.as_ref())),
+                ReloadableValue::new(None, arguments.username.as_deref()),
+                ReloadableValue::new(None, expose(arguments.password.as_ref())),
             ),
         };
         match (username, password) {
@@ -330,7 +331,7 @@ fn expose(secret: Option<&Secret>) -> Option<&str> {
     secret.map(Secret::expose)
 }
 
-impl ClientAuth for Client {
+impl ClientAuth for BasicCredentials {
     fn apply(&self, _metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
         let pair = format!("{}:{}", self.username.get()?, self.password.get()?);
         let mut value = HeaderValue::try_from(format!("Basic {}", BASE64_STANDARD.encode(pair)))
@@ -346,12 +347,12 @@ impl ClientAuth for Client {
 }
 
 /// A configured value, or the content of a file that may change.
-enum Text {
+enum ReloadableValue {
     Given(String),
     File(PathBuf, Mutex<Option<(Instant, String)>>),
 }
 
-impl Text {
+impl ReloadableValue {
     fn new(file: Option<&String>, text: Option<&str>) -> Option<Self> {
         let file = file.filter(|path| !path.is_empty());
         match file {
@@ -402,7 +403,7 @@ mod tests {
             password: username.map(|_| Secret::new("sesame")),
             client_auth: None,
             debug_metrics: None,
-            htpasswd: inline.map(|text| Htpasswd {
+            htpasswd: inline.map(|text| HtpasswdBlock {
                 file: None,
                 inline: Some(Secret::new(text)),
             }),
@@ -496,7 +497,7 @@ mod tests {
         std::fs::write(&path, "\n").unwrap();
         let mut arguments = arguments(None, Some(""));
         let file = Some(path.display().to_string());
-        arguments.htpasswd = Some(Htpasswd { file, inline: None });
+        arguments.htpasswd = Some(HtpasswdBlock { file, inline: None });
         let refusal = build(arguments.clone()).unwrap_err().to_string();
         assert!(refusal.contains(path.to_str().unwrap()), "{refusal}");
         // The deprecated `username` and `password` count as a user.
@@ -524,18 +525,18 @@ mod tests {
             client_auth: Some(half),
             ..arguments(None, None)
         };
-        assert!(Client::new(&half).is_err());
+        assert!(BasicCredentials::new(&half).is_err());
     }
 
     #[test]
     fn credential_files_are_read_on_demand() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("password");
-        let text = Text::new(Some(&path.display().to_string()), Some("given")).unwrap();
+        let text = ReloadableValue::new(Some(&path.display().to_string()), Some("given")).unwrap();
         assert!(text.get().unwrap_err().contains("cannot read"));
         std::fs::write(&path, "first\n").unwrap();
         assert_eq!(text.get().as_deref(), Ok("first"));
-        if let Text::File(_, cell) = &text {
+        if let ReloadableValue::File(_, cell) = &text {
             let old = Instant::now() - FILE_AGE;
             *cell.lock().unwrap() = Some((old, "first".to_owned()));
         }

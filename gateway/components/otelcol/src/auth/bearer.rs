@@ -25,7 +25,7 @@ use syntax::Secret;
 
 use super::super::{
     DebugMetrics,
-    handler::{ClientAuth, Handler, HandlerExports, Identity, ServerAuth},
+    handler::{AuthHandler, ClientAuth, HandlerExports, Identity, ServerAuth},
 };
 
 /// The arguments of `otelcol.auth.bearer`.
@@ -48,7 +48,7 @@ pub struct Arguments {
 /// Exports the handler.
 #[derive(Debug)]
 pub struct Component {
-    handler: Handler,
+    handler: AuthHandler,
 }
 
 impl graph::Component for Component {
@@ -56,8 +56,8 @@ impl graph::Component for Component {
     type Exports = HandlerExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let token = Arc::new(Token::new(&arguments)?);
-        let handler = Handler::auth(ctx.id(), Some(token.clone()), Some(token));
+        let token = Arc::new(BearerToken::new(&arguments)?);
+        let handler = AuthHandler::auth(ctx.id(), Some(token.clone()), Some(token));
         Ok(Self { handler })
     }
 
@@ -68,14 +68,14 @@ impl graph::Component for Component {
     }
 }
 
-struct Token {
+struct BearerToken {
     header: HeaderName,
     scheme: String,
     token: Secret,
     value: HeaderValue,
 }
 
-impl Token {
+impl BearerToken {
     fn new(arguments: &Arguments) -> Result<Self, String> {
         let Arguments {
             token,
@@ -105,7 +105,7 @@ impl Token {
     }
 }
 
-impl ClientAuth for Token {
+impl ClientAuth for BearerToken {
     fn apply(&self, _metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
         headers.insert(self.header.clone(), self.value.clone());
         Ok(())
@@ -116,7 +116,7 @@ impl ClientAuth for Token {
     }
 }
 
-impl ServerAuth for Token {
+impl ServerAuth for BearerToken {
     fn authenticate<'a>(
         &'a self,
         headers: &'a HeaderMap,
@@ -136,8 +136,8 @@ impl ServerAuth for Token {
 mod tests {
     use super::*;
 
-    fn token(token: &str, header: &str, scheme: &str) -> Result<Token, String> {
-        Token::new(&Arguments {
+    fn token(token: &str, header: &str, scheme: &str) -> Result<BearerToken, String> {
+        BearerToken::new(&Arguments {
             token: Secret::new(token),
             header: header.to_owned(),
             scheme: scheme.to_owned(),

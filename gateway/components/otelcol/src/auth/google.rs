@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::{
         DebugMetrics,
-        handler::{ClientAuth, Handler, HandlerExports},
+        handler::{AuthHandler, ClientAuth, HandlerExports},
     },
     CachedToken,
 };
@@ -115,7 +115,7 @@ impl Arguments {
 #[derive(Debug)]
 pub struct Component {
     holder: Arc<TokenCache>,
-    handler: Handler,
+    handler: AuthHandler,
 }
 
 impl graph::Component for Component {
@@ -125,7 +125,7 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let bank = TokenSource::new(|name| std::env::var(name).ok())?;
         let holder = Arc::new(TokenCache::new(arguments, bank));
-        let handler = Handler::auth(ctx.id(), Some(holder.clone()), None);
+        let handler = AuthHandler::auth(ctx.id(), Some(holder.clone()), None);
         Ok(Self { holder, handler })
     }
 

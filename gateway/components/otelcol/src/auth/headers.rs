@@ -28,7 +28,7 @@ use syntax::OptionalSecret;
 
 use super::super::{
     DebugMetrics,
-    handler::{ClientAuth, Handler, HandlerExports, attribute_key},
+    handler::{AuthHandler, ClientAuth, HandlerExports, attribute_key},
 };
 
 /// The arguments of `otelcol.auth.headers`. Headers are applied in order.
@@ -36,7 +36,7 @@ use super::super::{
 pub struct Arguments {
     /// A header to set.
     #[block(name = "header")]
-    headers: Vec<Header>,
+    headers: Vec<HeaderBlock>,
     /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -45,13 +45,13 @@ pub struct Arguments {
 /// A header, with exactly one source for its value.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
-pub struct Header {
+pub struct HeaderBlock {
     /// The name of the header.
     #[attr]
     key: String,
     /// The action to perform on the header.
-    #[attr(default = Action::Upsert)]
-    action: Action,
+    #[attr(default = HeaderAction::Upsert)]
+    action: HeaderAction,
     /// An attribute of the authenticated client. The only one is `username`.
     #[attr]
     from_attribute: Option<String>,
@@ -67,7 +67,7 @@ pub struct Header {
 /// An action on a header.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 #[keyword(any_case)]
-pub enum Action {
+pub enum HeaderAction {
     /// Adds the header if it is missing.
     #[keyword("insert")]
     Insert,
@@ -82,7 +82,7 @@ pub enum Action {
     Delete,
 }
 
-impl Header {
+impl HeaderBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         if HeaderName::from_bytes(self.key.as_bytes()).is_err() {
             return Err(ArgumentError::new(
@@ -128,7 +128,7 @@ impl Header {
 /// Exports the handler.
 #[derive(Debug)]
 pub struct Component {
-    handler: Handler,
+    handler: AuthHandler,
 }
 
 impl graph::Component for Component {
@@ -136,9 +136,9 @@ impl graph::Component for Component {
     type Exports = HandlerExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let setter = Setter::new(&arguments)?;
+        let setter = HeaderSetter::new(&arguments)?;
         Ok(Self {
-            handler: Handler::auth(ctx.id(), Some(Arc::new(setter)), None),
+            handler: AuthHandler::auth(ctx.id(), Some(Arc::new(setter)), None),
         })
     }
 
@@ -149,32 +149,32 @@ impl graph::Component for Component {
     }
 }
 
-struct Setter(Vec<Rule>);
+struct HeaderSetter(Vec<HeaderRule>);
 
-struct Rule {
+struct HeaderRule {
     name: HeaderName,
-    action: Action,
-    source: Source,
+    action: HeaderAction,
+    source: HeaderSource,
 }
 
-enum Source {
+enum HeaderSource {
     Fixed(HeaderValue),
     Metadata(String),
 }
 
-impl Setter {
+impl HeaderSetter {
     fn new(arguments: &Arguments) -> Result<Self, String> {
         arguments
             .headers
             .iter()
-            .map(Rule::new)
+            .map(HeaderRule::new)
             .collect::<Result<_, _>>()
             .map(Self)
     }
 }
 
-impl Rule {
-    fn new(header: &Header) -> Result<Self, String> {
+impl HeaderRule {
+    fn new(header: &HeaderBlock) -> Result<Self, String> {
         let name = HeaderName::from_bytes(header.key.as_bytes())
             .map_err(|_| format!("{:?} is not a valid header name", header.key))?;
         let source = match (&header.value, &header.from_context, &header.from_attribute) {
@@ -183,11 +183,11 @@ impl Rule {
                     format!("the value of header {name} contains an invalid character")
                 })?;
                 fixed.set_sensitive(value.is_secret);
-                Source::Fixed(fixed)
+                HeaderSource::Fixed(fixed)
             }
-            (_, Some(key), _) => Source::Metadata(key.to_ascii_lowercase()),
+            (_, Some(key), _) => HeaderSource::Metadata(key.to_ascii_lowercase()),
             (_, _, attribute) => {
-                Source::Metadata(attribute_key(attribute.as_deref().unwrap_or_default()))
+                HeaderSource::Metadata(attribute_key(attribute.as_deref().unwrap_or_default()))
             }
         };
         Ok(Self {
@@ -199,10 +199,10 @@ impl Rule {
 
     fn value(&self, metadata: &Metadata) -> Result<HeaderValue, String> {
         match &self.source {
-            Source::Fixed(value) => Ok(value.clone()),
+            HeaderSource::Fixed(value) => Ok(value.clone()),
             // As in the Collector, a missing value is sent as an empty header. A backend that
             // requires a tenant then rejects the request, instead of storing it under another one.
-            Source::Metadata(key) => {
+            HeaderSource::Metadata(key) => {
                 HeaderValue::from_str(metadata.values(key).next().unwrap_or_default())
                     .map_err(|_| format!("metadata {key:?} is not a valid header value"))
             }
@@ -210,19 +210,19 @@ impl Rule {
     }
 }
 
-impl ClientAuth for Setter {
+impl ClientAuth for HeaderSetter {
     fn apply(&self, metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
         for rule in &self.0 {
             let there = headers
                 .get(&rule.name)
                 .is_some_and(|value| !value.is_empty());
             match rule.action {
-                Action::Delete => {
+                HeaderAction::Delete => {
                     headers.remove(&rule.name);
                 }
-                Action::Insert if there => {}
-                Action::Update if !there => {}
-                Action::Insert | Action::Update | Action::Upsert => {
+                HeaderAction::Insert if there => {}
+                HeaderAction::Update if !there => {}
+                HeaderAction::Insert | HeaderAction::Update | HeaderAction::Upsert => {
                     headers.insert(rule.name.clone(), rule.value(metadata)?);
                 }
             }
@@ -231,20 +231,22 @@ impl ClientAuth for Setter {
     }
 
     fn context_keys(&self) -> Vec<String> {
-        let keys = self.0.iter().filter(|rule| rule.action != Action::Delete);
+        let keys = self
+            .0
+            .iter()
+            .filter(|rule| rule.action != HeaderAction::Delete);
         keys.filter_map(|rule| match &rule.source {
-            Source::Metadata(key) => Some(key.clone()),
-            Source::Fixed(_) => None,
+            HeaderSource::Metadata(key) => Some(key.clone()),
+            HeaderSource::Fixed(_) => None,
         })
         .collect()
     }
 
     fn is_secret(&self) -> bool {
-        let secret =
-            |source: &Source| matches!(source, Source::Fixed(value) if value.is_sensitive());
+        let secret = |source: &HeaderSource| matches!(source, HeaderSource::Fixed(value) if value.is_sensitive());
         self.0
             .iter()
-            .any(|rule| rule.action != Action::Delete && secret(&rule.source))
+            .any(|rule| rule.action != HeaderAction::Delete && secret(&rule.source))
     }
 }
 
@@ -252,9 +254,9 @@ impl ClientAuth for Setter {
 mod tests {
     use super::*;
 
-    fn header(key: &str, action: Action) -> Header {
+    fn header(key: &str, action: HeaderAction) -> HeaderBlock {
         let (key, from_context) = (key.to_owned(), None);
-        Header {
+        HeaderBlock {
             key,
             action,
             from_attribute: None,
@@ -263,9 +265,9 @@ mod tests {
         }
     }
 
-    fn setter(headers: impl IntoIterator<Item = Header>) -> Setter {
+    fn setter(headers: impl IntoIterator<Item = HeaderBlock>) -> HeaderSetter {
         let headers = headers.into_iter().collect();
-        Setter::new(&Arguments {
+        HeaderSetter::new(&Arguments {
             headers,
             debug_metrics: None,
         })
@@ -275,13 +277,13 @@ mod tests {
     #[test]
     fn actions_depend_on_the_existing_header() {
         for (action, missing, present) in [
-            (Action::Insert, Some("new"), Some("old")),
-            (Action::Update, None, Some("new")),
-            (Action::Upsert, Some("new"), Some("new")),
-            (Action::Delete, None, None),
+            (HeaderAction::Insert, Some("new"), Some("old")),
+            (HeaderAction::Update, None, Some("new")),
+            (HeaderAction::Upsert, Some("new"), Some("new")),
+            (HeaderAction::Delete, None, None),
         ] {
             let value = Some(OptionalSecret::plain("new"));
-            let setter = setter([Header {
+            let setter = setter([HeaderBlock {
                 value,
                 ..header("X-Key", action)
             }]);
@@ -303,13 +305,13 @@ mod tests {
         let from_context = Some("Tenant-ID".to_owned());
         let from_attribute = Some("username".to_owned());
         let setter = setter([
-            Header {
+            HeaderBlock {
                 from_context,
-                ..header("X-Scope-OrgID", Action::Upsert)
+                ..header("X-Scope-OrgID", HeaderAction::Upsert)
             },
-            Header {
+            HeaderBlock {
                 from_attribute,
-                ..header("X-User", Action::Upsert)
+                ..header("X-User", HeaderAction::Upsert)
             },
         ]);
         assert_eq!(setter.context_keys(), ["tenant-id", ":auth.username"]);
@@ -333,9 +335,9 @@ mod tests {
     fn a_header_has_one_source() {
         let text = |text: &str| Some(text.to_owned());
         let value = Some(OptionalSecret::secret("v"));
-        let good = header("X-Key", Action::Upsert);
+        let good = header("X-Key", HeaderAction::Upsert);
         assert_eq!(
-            Header {
+            HeaderBlock {
                 value: value.clone(),
                 ..good.clone()
             }
@@ -345,7 +347,7 @@ mod tests {
         for (bad, field) in [
             (good.clone(), "key"),
             (
-                Header {
+                HeaderBlock {
                     value,
                     from_context: text("c"),
                     ..good.clone()
@@ -353,14 +355,14 @@ mod tests {
                 "key",
             ),
             (
-                Header {
+                HeaderBlock {
                     from_attribute: text("raw"),
                     ..good.clone()
                 },
                 "from_attribute",
             ),
             (
-                Header {
+                HeaderBlock {
                     key: "a b".to_owned(),
                     from_context: text("c"),
                     ..good

@@ -34,7 +34,7 @@ static HASHING: LazyLock<Semaphore> = LazyLock::new(|| {
 
 /// The password of one user.
 #[derive(Debug)]
-pub(super) struct Password {
+pub(super) struct StoredPassword {
     written: Secret,
     /// Password hashes are slow by design and clients send their password with every request, so
     /// both outcomes are cached.
@@ -51,7 +51,7 @@ struct VerificationCache {
     wrong: VecDeque<[u8; 32]>,
 }
 
-impl Password {
+impl StoredPassword {
     pub(super) fn new(written: &str) -> Arc<Self> {
         Arc::new(Self {
             written: Secret::new(written),
@@ -233,7 +233,7 @@ mod tests {
             "$5$abcdefgh$gruCpC7VkOTspMQTTSAR8mtlO9Upms.fwqE5y16JVM.",
             "$6$abcdefgh$ltjgWl6579NluT/Vi1nwEvcil.G5Nbc4NiXZaNGStk8PSwGfQv72N2CKPPrVACtLtip/cZ/1GM/O6IND4WQhG.",
         ] {
-            let password = Password::new(written);
+            let password = StoredPassword::new(written);
             for sent in ["secre", "secret", "secret", "", "secre"] {
                 let is_right = password.clone().verify(sent).await;
                 assert_eq!(is_right, sent == "secret", "{written} {sent}");
@@ -245,14 +245,17 @@ mod tests {
     async fn malformed_hashes_accept_nothing() {
         for written in ["$apr1$", "$2y$05$x", "{SHA}x", "{SSHA}", "$6$x", "$1$a$"] {
             for sent in ["", "x"] {
-                assert!(!Password::new(written).verify(sent).await, "{written}");
+                assert!(
+                    !StoredPassword::new(written).verify(sent).await,
+                    "{written}"
+                );
             }
         }
     }
 
     #[tokio::test]
     async fn both_outcomes_are_cached_within_a_limit() {
-        let password = Password::new("{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=");
+        let password = StoredPassword::new("{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=");
         let verify = |sent| password.clone().verify(sent);
         join_all(["outdated"; 10].map(verify)).await;
         assert_eq!(password.outcomes().wrong.len(), 1, "checked only once");

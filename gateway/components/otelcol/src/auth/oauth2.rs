@@ -35,7 +35,7 @@ use super::{
     super::{
         DebugMetrics,
         exporter::blocks::ClientTlsBlock,
-        handler::{ClientAuth, Handler, HandlerExports},
+        handler::{AuthHandler, ClientAuth, HandlerExports},
     },
     CachedToken,
 };
@@ -206,7 +206,7 @@ fn tls_config(tls: &ClientTlsBlock) -> TlsConfig {
 #[derive(Debug)]
 pub struct Component {
     holder: Arc<TokenCache>,
-    handler: Handler,
+    handler: AuthHandler,
 }
 
 impl graph::Component for Component {
@@ -215,7 +215,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let holder = Arc::new(TokenCache::new(&arguments)?);
-        let handler = Handler::auth(ctx.id(), Some(holder.clone()), None);
+        let handler = AuthHandler::auth(ctx.id(), Some(holder.clone()), None);
         Ok(Self { holder, handler })
     }
 

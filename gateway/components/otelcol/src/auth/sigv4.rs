@@ -16,7 +16,7 @@
 
 use std::{sync::Arc, time::SystemTime};
 
-use common::sigv4::{Scope, Signer, Sigv4};
+use common::sigv4::{CredentialScope, Sigv4, Sigv4Signer};
 use engine::{
     batch::Metadata,
     graph::{self, ComponentContext, ComponentError},
@@ -26,7 +26,7 @@ use http::{HeaderMap, Uri};
 
 use super::super::{
     DebugMetrics,
-    handler::{ClientAuth, Handler, HandlerExports, RequestSigner},
+    handler::{AuthHandler, ClientAuth, HandlerExports, RequestSigner},
 };
 
 /// The arguments of `otelcol.auth.sigv4`. Credentials come from the environment, the shared AWS
@@ -63,15 +63,19 @@ pub struct AssumeRole {
 
 /// Exports the handler.
 #[derive(Debug)]
-pub struct Component(Handler);
+pub struct Component(AuthHandler);
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let signing = Signing::new(&arguments, |name| std::env::var(name).ok())?;
-        Ok(Self(Handler::auth(ctx.id(), Some(Arc::new(signing)), None)))
+        let signing = Sigv4RequestSigner::new(&arguments, |name| std::env::var(name).ok())?;
+        Ok(Self(AuthHandler::auth(
+            ctx.id(),
+            Some(Arc::new(signing)),
+            None,
+        )))
     }
 
     fn exports(&self) -> HandlerExports {
@@ -82,15 +86,15 @@ impl graph::Component for Component {
 }
 
 /// Signs requests for the region and service in the arguments or the URL.
-struct Signing {
+struct Sigv4RequestSigner {
     region: String,
     service: String,
     /// The region from the environment.
     fallback: String,
-    signer: Signer,
+    signer: Sigv4Signer,
 }
 
-impl Signing {
+impl Sigv4RequestSigner {
     fn new(
         arguments: &Arguments,
         variable: impl Fn(&str) -> Option<String>,
@@ -99,7 +103,7 @@ impl Signing {
         let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
         let sts_region = given(&role.sts_region).unwrap_or_else(|| arguments.region.clone());
         let block = Sigv4::of_role(&sts_region, (&role.arn, ""), false);
-        let signer = Signer::anywhere(&block, |name| match name {
+        let signer = Sigv4Signer::anywhere(&block, |name| match name {
             "AWS_ROLE_SESSION_NAME" => given(&role.session_name).or_else(|| variable(name)),
             _ => variable(name),
         })?;
@@ -120,7 +124,7 @@ impl Signing {
     }
 
     /// Returns the region and service for a request to this URL.
-    fn scope(&self, url: &Uri) -> Result<Scope, String> {
+    fn scope(&self, url: &Uri) -> Result<CredentialScope, String> {
         let host = url.host().unwrap_or_default();
         let said = scope_from_host(host);
         let first = |texts: [&str; 3]| {
@@ -131,7 +135,7 @@ impl Signing {
                 .to_owned()
         };
         let (service, region) = said.unwrap_or_default();
-        let scope = Scope {
+        let scope = CredentialScope {
             region: first([&self.region, region, &self.fallback]),
             service: first([&self.service, service, ""]),
         };
@@ -162,7 +166,7 @@ fn scope_from_host(host: &str) -> Option<(&str, &str)> {
     is_usual.then_some((name, region))
 }
 
-impl ClientAuth for Signing {
+impl ClientAuth for Sigv4RequestSigner {
     fn apply(&self, _metadata: &Metadata, _headers: &mut HeaderMap) -> Result<(), String> {
         Ok(())
     }
@@ -176,7 +180,7 @@ impl ClientAuth for Signing {
     }
 }
 
-impl RequestSigner for Signing {
+impl RequestSigner for Sigv4RequestSigner {
     fn sign<'a>(
         &'a self,
         url: &'a Uri,
@@ -201,7 +205,7 @@ mod tests {
     /// Signs a request with credentials from the environment, and returns its region and service.
     async fn signed(arguments: &str, url: &str, region: Option<&str>) -> Result<String, String> {
         let arguments: Arguments = decode(arguments).unwrap();
-        let signing = Signing::new(&arguments, |name| match name {
+        let signing = Sigv4RequestSigner::new(&arguments, |name| match name {
             "AWS_ACCESS_KEY_ID" => Some("KEY".to_owned()),
             "AWS_SECRET_ACCESS_KEY" => Some("secret".to_owned()),
             "AWS_REGION" => region.map(str::to_owned),

@@ -16,7 +16,7 @@ use http::{HeaderMap, header::AUTHORIZATION};
 
 use super::{
     super::handler::{Identity, ServerAuth, attribute_key},
-    htpasswd::Password,
+    htpasswd::StoredPassword,
 };
 
 /// A line of a user list is malformed. Holds the line number, because the line may be a secret.
@@ -35,16 +35,16 @@ pub(super) struct TenantRules {
 
 /// The users that receivers accept.
 #[derive(Debug)]
-pub(super) struct Users {
+pub(super) struct UserRegistry {
     component: Arc<str>,
     rules: TenantRules,
-    table: RwLock<Table>,
+    table: RwLock<UserTable>,
     has_warned: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Table {
-    passwords: HashMap<String, Arc<Password>>,
+struct UserTable {
+    passwords: HashMap<String, Arc<StoredPassword>>,
     /// The users' own tenants.
     tenants: HashSet<Tenant>,
 }
@@ -64,7 +64,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<(&str, &str)>, LineError> {
         .collect()
 }
 
-impl Users {
+impl UserRegistry {
     pub(super) fn new(component: Arc<str>, rules: TenantRules) -> Self {
         Self {
             component,
@@ -77,10 +77,10 @@ impl Users {
     /// Replaces all users. The last entry for a name wins, and unchanged entries keep their cached
     /// checks.
     pub(super) fn replace(&self, entries: &[(&str, &str)]) {
-        let mut new = Table::default();
+        let mut new = UserTable::default();
         for &(name, written) in entries {
             let unchanged = self.password(name).filter(|old| old.is_written_as(written));
-            let password = unchanged.unwrap_or_else(|| Password::new(written));
+            let password = unchanged.unwrap_or_else(|| StoredPassword::new(written));
             new.passwords.insert(name.to_owned(), password);
             new.tenants.insert(Tenant::sanitize(name));
         }
@@ -99,16 +99,16 @@ impl Users {
         is_right.then(|| vec![(attribute_key("username"), name.to_owned())])
     }
 
-    fn password(&self, name: &str) -> Option<Arc<Password>> {
+    fn password(&self, name: &str) -> Option<Arc<StoredPassword>> {
         self.table().passwords.get(name).cloned()
     }
 
-    fn table(&self) -> RwLockReadGuard<'_, Table> {
+    fn table(&self) -> RwLockReadGuard<'_, UserTable> {
         self.table.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl ServerAuth for Users {
+impl ServerAuth for UserRegistry {
     fn authenticate<'a>(
         &'a self,
         headers: &'a HeaderMap,
@@ -152,12 +152,12 @@ impl ServerAuth for Users {
 mod tests {
     use super::*;
 
-    fn users(lines: &str, delegates: Option<&[&str]>) -> Users {
+    fn users(lines: &str, delegates: Option<&[&str]>) -> UserRegistry {
         let rules = TenantRules {
             users_are_tenants: true,
             delegates: delegates.map(|names| names.iter().map(|name| (*name).to_owned()).collect()),
         };
-        let users = Users::new("test".into(), rules);
+        let users = UserRegistry::new("test".into(), rules);
         users.replace(&parse(lines).unwrap());
         users
     }

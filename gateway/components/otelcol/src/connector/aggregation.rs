@@ -14,8 +14,8 @@ use std::{
     time::Duration,
 };
 
-use connectors::Aggregate;
-use protos::{Part, Signal, split_bytes};
+use connectors::SpanAggregator;
+use protos::{Signal, SplitPart, split_bytes};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tokio_util::sync::CancellationToken;
 
@@ -45,13 +45,13 @@ const UNACKED_BYTES_MAX: u64 = 256 << 20;
 const UNACKED_WAL_DIVISOR: u64 = 8;
 
 /// Aggregates spans per tenant and flushes the resulting metrics.
-pub(super) struct Aggregation<A: Aggregate> {
+pub(super) struct SpanAggregation<A: SpanAggregator> {
     backlog: Backlog,
     shared: Arc<SharedState<A>>,
 }
 
 /// State shared by the workers of all tenants.
-struct SharedState<A: Aggregate> {
+struct SharedState<A: SpanAggregator> {
     ctx: ComponentContext,
     settings: Arc<A::Settings>,
     /// Zero means that metrics are flushed after every batch of spans.
@@ -62,13 +62,13 @@ struct SharedState<A: Aggregate> {
 }
 
 /// State that is kept across reloads.
-struct ReloadState<A: Aggregate> {
+struct ReloadState<A: SpanAggregator> {
     /// A unique instance ID, for labels.
     instance: String,
     counts: Mutex<HashMap<Tenant, TenantAggregate<A>>>,
 }
 
-impl<A: Aggregate> Default for ReloadState<A> {
+impl<A: SpanAggregator> Default for ReloadState<A> {
     fn default() -> Self {
         Self {
             instance: uuid(),
@@ -78,7 +78,7 @@ impl<A: Aggregate> Default for ReloadState<A> {
 }
 
 /// The aggregation state of one tenant.
-struct TenantAggregate<A: Aggregate> {
+struct TenantAggregate<A: SpanAggregator> {
     settings: Arc<A::Settings>,
     aggregate: A,
     /// The last aggregated record.
@@ -88,12 +88,12 @@ struct TenantAggregate<A: Aggregate> {
     /// Whether any spans were Corten's own.
     own: bool,
     /// Flushed metrics that are not accepted yet. No new flush happens until they are.
-    unsent: Vec<Part>,
+    unsent: Vec<SplitPart>,
     /// The last record included in `unsent`.
     flushed: wal::Position,
 }
 
-impl<A: Aggregate> Aggregation<A> {
+impl<A: SpanAggregator> SpanAggregation<A> {
     pub(super) fn new(
         ctx: &ComponentContext,
         settings: A::Settings,
@@ -132,7 +132,7 @@ impl<A: Aggregate> Aggregation<A> {
 }
 
 /// Aggregates the spans of one tenant.
-struct AggregationWorker<A: Aggregate> {
+struct AggregationWorker<A: SpanAggregator> {
     shared: Arc<SharedState<A>>,
     key: QueueKey,
     queue: wal::Queue,
@@ -145,7 +145,7 @@ struct AggregationWorker<A: Aggregate> {
     unacked_bytes: u64,
 }
 
-impl<A: Aggregate> AggregationWorker<A> {
+impl<A: SpanAggregator> AggregationWorker<A> {
     async fn run(
         shared: Arc<SharedState<A>>,
         key: QueueKey,
@@ -241,7 +241,7 @@ impl<A: Aggregate> AggregationWorker<A> {
         let key = self.key.clone();
         let count = move |counts: &mut TenantAggregate<A>| {
             let mut entries = entries.iter();
-            entries.try_for_each(|entry| counts.take(&key, entry))
+            entries.try_for_each(|entry| counts.process_entry(&key, entry))
         };
         self.work(bytes, count).await?
     }
@@ -322,7 +322,7 @@ impl<A: Aggregate> AggregationWorker<A> {
     }
 }
 
-impl<A: Aggregate> TenantAggregate<A> {
+impl<A: SpanAggregator> TenantAggregate<A> {
     fn new(settings: &Arc<A::Settings>, flushed_sequence: &wal::PersistentCounter) -> Self {
         let counted = wal::Position::from_sequence(flushed_sequence.get());
         Self {
@@ -336,7 +336,7 @@ impl<A: Aggregate> TenantAggregate<A> {
         }
     }
 
-    fn take(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), String> {
+    fn process_entry(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), String> {
         // Already aggregated before a reload, but its metrics were not flushed.
         if entry.position <= self.counted {
             return Ok(());
@@ -353,13 +353,13 @@ impl<A: Aggregate> TenantAggregate<A> {
     }
 }
 
-impl<A: Aggregate> fmt::Debug for Aggregation<A> {
+impl<A: SpanAggregator> fmt::Debug for SpanAggregation<A> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Aggregation({})", self.shared.ctx.id())
+        write!(formatter, "SpanAggregation({})", self.shared.ctx.id())
     }
 }
 
-impl<A: Aggregate> ReloadState<A> {
+impl<A: SpanAggregator> ReloadState<A> {
     fn counts(&self) -> MutexGuard<'_, HashMap<Tenant, TenantAggregate<A>>> {
         // A panic cannot leave the map inconsistent.
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
@@ -367,12 +367,12 @@ impl<A: Aggregate> ReloadState<A> {
 }
 
 /// Returns the component's instance ID, which is stable for the life of the process.
-pub(super) fn instance<A: Aggregate>(ctx: &ComponentContext) -> String {
+pub(super) fn instance<A: SpanAggregator>(ctx: &ComponentContext) -> String {
     ctx.reload_state::<ReloadState<A>>().instance.clone()
 }
 
 /// Splits metrics into requests of at most [`REQUEST_BYTES_MAX`].
-fn requests(body: Vec<u8>) -> Vec<Part> {
+fn requests(body: Vec<u8>) -> Vec<SplitPart> {
     split_bytes(Signal::Metrics, &body.into(), REQUEST_BYTES_MAX)
 }
 

@@ -17,18 +17,18 @@
 //! ```
 
 use common::ArgumentError;
-use connectors::measured::{AttributeSelector, Definition, Kind, Settings};
-use ottl::{Level, Measure, StatementError};
+use connectors::measured::{AttributeSelector, MeasureSettings, MetricDefinition, MetricKind};
+use ottl::{ContextLevel, NumericExpressions, StatementError};
 use protos::Signal;
 use syntax::{Value, decode::Invalid};
 
 use super::{
     super::{
-        DebugMetrics, Output,
+        DebugMetrics, OutputBlock,
         statements::{explain, pattern},
     },
     measured::{
-        self, DATA_POINTS, Instance, LOGS, METRICS, MeasuredArguments, SPAN_EVENTS, SPANS,
+        self, DATA_POINTS, InstanceId, LOGS, METRICS, MeasuredArguments, SPAN_EVENTS, SPANS,
         default_of, signal_with,
     },
 };
@@ -55,7 +55,7 @@ pub struct Arguments {
     logs: Vec<CountBlock<LOGS>>,
     /// Where to send the metrics.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -102,7 +102,7 @@ impl AttributeBlock {
     }
 
     fn build(&self) -> AttributeSelector {
-        use connectors::measured::Value::{Double, Int, Text};
+        use connectors::measured::DefaultValue::{Double, Int, Text};
         let default = self
             .default_value
             .as_ref()
@@ -121,47 +121,47 @@ impl AttributeBlock {
 }
 
 impl<const LEVEL: usize> CountBlock<LEVEL> {
-    const LEVEL: Level = Level::ALL[LEVEL];
+    const LEVEL: ContextLevel = ContextLevel::ALL[LEVEL];
 
     fn check(&self) -> Result<(), Invalid> {
         let measure = self.measure().map(drop);
         measure.map_err(|wrong| explain(&wrong, &[("conditions", &self.conditions)]))
     }
 
-    fn measure(&self) -> Result<Measure, Vec<StatementError>> {
+    fn measure(&self) -> Result<NumericExpressions, Vec<StatementError>> {
         let values: [&str; 0] = [];
         let signal = signal_with(Self::LEVEL);
-        Measure::new(signal, Self::LEVEL, &self.conditions, &values, pattern)
+        NumericExpressions::new(signal, Self::LEVEL, &self.conditions, &values, pattern)
     }
 
     /// The default metric's name, and the name of the items that it counts.
     const fn usual() -> [&'static str; 2] {
         match Self::LEVEL {
-            Level::Span => ["trace.span.count", "spans"],
-            Level::SpanEvent => ["trace.span.event.count", "span events"],
-            Level::Metric => ["metric.count", "metrics"],
-            Level::DataPoint => ["metric.datapoint.count", "data points"],
+            ContextLevel::Span => ["trace.span.count", "spans"],
+            ContextLevel::SpanEvent => ["trace.span.event.count", "span events"],
+            ContextLevel::Metric => ["metric.count", "metrics"],
+            ContextLevel::DataPoint => ["metric.datapoint.count", "data points"],
             _ => ["log.record.count", "log records"],
         }
     }
 
-    fn definition(&self) -> Result<Definition, Vec<StatementError>> {
+    fn definition(&self) -> Result<MetricDefinition, Vec<StatementError>> {
         let [name, _] = Self::usual();
         let name = Some(&*self.name)
             .filter(|name| !name.is_empty())
             .unwrap_or(name);
-        Ok(Definition {
+        Ok(MetricDefinition {
             name: name.to_owned(),
             description: self.description.clone(),
             unit: String::new(),
             measure: self.measure()?,
-            kind: Kind::Count,
+            kind: MetricKind::Count,
             attributes: self.attributes.iter().map(AttributeBlock::build).collect(),
             resource: Vec::new(),
         })
     }
 
-    fn definitions(counts: &[Self]) -> Result<Vec<Definition>, Vec<StatementError>> {
+    fn definitions(counts: &[Self]) -> Result<Vec<MetricDefinition>, Vec<StatementError>> {
         if counts.is_empty() {
             let [_, items] = Self::usual();
             let description = format!("The number of {items} observed.");
@@ -179,7 +179,11 @@ impl<const LEVEL: usize> CountBlock<LEVEL> {
 pub type Component = measured::Component<Arguments>;
 
 impl MeasuredArguments for Arguments {
-    fn settings(&self, signal: Signal, _: &Instance) -> Result<Settings, Vec<StatementError>> {
+    fn settings(
+        &self,
+        signal: Signal,
+        _: &InstanceId,
+    ) -> Result<MeasureSettings, Vec<StatementError>> {
         let definitions = match signal {
             Signal::Logs => CountBlock::definitions(&self.logs)?,
             Signal::Metrics => {
@@ -191,7 +195,7 @@ impl MeasuredArguments for Arguments {
                 [spans, CountBlock::definitions(&self.spanevents)?].concat()
             }
         };
-        Ok(Settings {
+        Ok(MeasureSettings {
             definitions,
             scope: "countconnector",
             looks_around: true,
@@ -201,7 +205,7 @@ impl MeasuredArguments for Arguments {
         })
     }
 
-    fn output(&self) -> &Output {
+    fn output(&self) -> &OutputBlock {
         &self.output
     }
 }
@@ -214,7 +218,7 @@ mod tests {
 
     fn names(text: &str, signal: Signal) -> Vec<String> {
         let arguments: Arguments = decode(&format!("{text}\noutput {{ }}")).unwrap();
-        let settings = arguments.settings(signal, &Instance::default()).unwrap();
+        let settings = arguments.settings(signal, &InstanceId::default()).unwrap();
         let definitions = settings.definitions.into_iter();
         definitions
             .map(|made| format!("{}: {}", made.name, made.description))

@@ -25,7 +25,7 @@ use connectors::host_info::HostInfo;
 use engine::graph::ComponentContext;
 
 use super::{
-    super::{DebugMetrics, Output},
+    super::{DebugMetrics, OutputBlock},
     aggregation::{self, AggregationArguments},
 };
 
@@ -41,7 +41,7 @@ pub struct Arguments {
     metrics_flush_interval: Duration,
     /// Where to send the metrics.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -74,7 +74,7 @@ impl AggregationArguments for Arguments {
         self.metrics_flush_interval
     }
 
-    fn output(&self) -> &Output {
+    fn output(&self) -> &OutputBlock {
         &self.output
     }
 }

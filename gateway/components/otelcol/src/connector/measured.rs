@@ -3,36 +3,36 @@
 use std::{marker::PhantomData, sync::Arc};
 
 use common::{ArgumentError, clock, uuid::uuid};
-use connectors::measured::{self, Settings, derive};
+use connectors::measured::{self, MeasureSettings, derive};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged, offload},
     graph::{self, ComponentContext, ComponentError, Fanout},
 };
-use ottl::{Level, StatementError};
+use ottl::{ContextLevel, StatementError};
 use protos::Signal;
 use syntax::{Value, value::Number};
 
 use super::{
     super::{
-        ConsumerHandle, Output,
-        failures::RateLimitedLog,
-        statements::{client, note, sentence},
+        ConsumerHandle, OutputBlock,
+        rate_limited_log::RateLimitedLog,
+        statements::{client, report_failures, sentence},
     },
     derived::forward,
 };
 
 /// OTTL contexts as const parameters, so that a block can validate its own expressions.
-pub(super) const SPANS: usize = Level::Span as usize;
-pub(super) const SPAN_EVENTS: usize = Level::SpanEvent as usize;
-pub(super) const METRICS: usize = Level::Metric as usize;
-pub(super) const DATA_POINTS: usize = Level::DataPoint as usize;
-pub(super) const LOGS: usize = Level::Log as usize;
+pub(super) const SPANS: usize = ContextLevel::Span as usize;
+pub(super) const SPAN_EVENTS: usize = ContextLevel::SpanEvent as usize;
+pub(super) const METRICS: usize = ContextLevel::Metric as usize;
+pub(super) const DATA_POINTS: usize = ContextLevel::DataPoint as usize;
+pub(super) const LOGS: usize = ContextLevel::Log as usize;
 
 /// Returns the signal that an OTTL context belongs to.
-pub(super) fn signal_with(level: Level) -> Signal {
+pub(super) fn signal_with(level: ContextLevel) -> Signal {
     match level {
-        Level::Span | Level::SpanEvent => Signal::Traces,
-        Level::Log => Signal::Logs,
+        ContextLevel::Span | ContextLevel::SpanEvent => Signal::Traces,
+        ContextLevel::Log => Signal::Logs,
         _ => Signal::Metrics,
     }
 }
@@ -46,17 +46,17 @@ pub trait MeasuredArguments: syntax::Arguments + Clone + PartialEq + Send + Sync
     fn settings(
         &self,
         signal: Signal,
-        instance: &Instance,
-    ) -> Result<Settings, Vec<StatementError>>;
+        instance: &InstanceId,
+    ) -> Result<MeasureSettings, Vec<StatementError>>;
 
     /// Where to send the metrics.
-    fn output(&self) -> &Output;
+    fn output(&self) -> &OutputBlock;
 }
 
 /// The component's instance ID, which is stable for the life of the process.
-pub struct Instance(pub(super) String);
+pub struct InstanceId(pub(super) String);
 
-impl Default for Instance {
+impl Default for InstanceId {
     fn default() -> Self {
         Self(uuid())
     }
@@ -74,7 +74,7 @@ pub struct Exports {
 pub struct Component<A> {
     ctx: ComponentContext,
     /// One per signal, in the order of [`Signal::ALL`].
-    settings: Arc<[Settings]>,
+    settings: Arc<[MeasureSettings]>,
     output: Fanout,
     failures: Arc<RateLimitedLog>,
     arguments: PhantomData<fn(A)>,
@@ -85,7 +85,7 @@ impl<A: MeasuredArguments> graph::Component for Component<A> {
     type Exports = Exports;
 
     fn build(arguments: A, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let instance = ctx.reload_state::<Instance>();
+        let instance = ctx.reload_state::<InstanceId>();
         let settings = Signal::ALL.iter();
         let settings = settings.map(|signal| arguments.settings(*signal, &instance));
         let settings: Result<_, Vec<StatementError>> = settings.collect();
@@ -129,7 +129,7 @@ impl<A: MeasuredArguments> Component<A> {
         let (component, client) = (self.ctx.id().clone(), client(&batch.context));
         let made = offload(body.len(), move || {
             let mut report = |text: &str, failure: &ottl::EvalError| {
-                note(&failures, &component, text, failure);
+                report_failures(&failures, &component, text, failure);
             };
             let now = clock::nanoseconds();
             derive(&settings[place], signal, &body, &client, now, &mut report)
@@ -152,14 +152,14 @@ impl<A: MeasuredArguments> Component<A> {
 ///
 /// # Errors
 /// Fails if it is a list or an object.
-pub(super) fn default_of(value: &Value) -> Result<measured::Value, ArgumentError> {
+pub(super) fn default_of(value: &Value) -> Result<measured::DefaultValue, ArgumentError> {
     Ok(match value {
-        Value::Bool(value) => measured::Value::Bool(*value),
-        Value::Number(Number::Float(number)) => measured::Value::Double(*number),
-        Value::Number(number) => measured::Value::Int(number.to_i64()),
-        Value::String(text) => measured::Value::Text(text.to_string()),
+        Value::Bool(value) => measured::DefaultValue::Bool(*value),
+        Value::Number(Number::Float(number)) => measured::DefaultValue::Double(*number),
+        Value::Number(number) => measured::DefaultValue::Int(number.to_i64()),
+        Value::String(text) => measured::DefaultValue::Text(text.to_string()),
         // The value is unknown when the configuration is only being validated.
-        Value::Unknown => measured::Value::Text(String::new()),
+        Value::Unknown => measured::DefaultValue::Text(String::new()),
         _ => {
             let why = "must be a string, a number or a boolean".to_owned();
             return Err(ArgumentError::new("default_value", why));

@@ -25,13 +25,13 @@ use std::time::Duration;
 
 use common::ArgumentError;
 use connectors::{
-    Buckets,
-    servicegraph::{ServiceGraph, Settings},
+    BucketLayout,
+    servicegraph::{ServiceGraph, ServiceGraphSettings},
 };
 use engine::graph::ComponentContext;
 
 use super::{
-    super::{DebugMetrics, Output},
+    super::{DebugMetrics, OutputBlock},
     aggregation::{self, AggregationArguments},
 };
 
@@ -81,10 +81,10 @@ pub struct Arguments {
     virtual_node_peer_attributes: Vec<String>,
     /// Configures the store of unpaired spans.
     #[block(default)]
-    store: Store,
+    store: StoreBlock,
     /// Where to send the metrics.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -93,7 +93,7 @@ pub struct Arguments {
 /// Configures the store of unpaired spans.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Store {
+pub struct StoreBlock {
     /// Maximum number of unpaired spans. Further spans are dropped and counted in
     /// `traces_service_graph_dropped_spans_total`.
     #[attr(default = 1000)]
@@ -103,7 +103,7 @@ pub struct Store {
     ttl: Duration,
 }
 
-impl Default for Store {
+impl Default for StoreBlock {
     fn default() -> Self {
         Self {
             max_items: 1000,
@@ -112,7 +112,7 @@ impl Default for Store {
     }
 }
 
-impl Store {
+impl StoreBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         let refuse = |argument| Err(ArgumentError::new(argument, "must be greater than 0"));
         match (self.max_items, self.ttl) {
@@ -145,18 +145,18 @@ impl Arguments {
 impl AggregationArguments for Arguments {
     type Aggregate = ServiceGraph;
 
-    fn settings(&self, ctx: &ComponentContext) -> Settings {
+    fn settings(&self, ctx: &ComponentContext) -> ServiceGraphSettings {
         let mut bounds = self.latency_histogram_buckets.clone();
         bounds.sort_unstable();
         bounds.dedup();
-        Settings {
+        ServiceGraphSettings {
             dimensions: self.dimensions.clone(),
             database_names: self.database_names(),
             peers: self.virtual_node_peer_attributes.clone(),
             has_virtual_label: self.virtual_node_extra_label,
             buckets: match self.exponential_histogram_max_size {
-                0 => Buckets::Explicit(bounds.iter().map(Duration::as_secs_f64).collect()),
-                max => Buckets::Exponential(max as usize),
+                0 => BucketLayout::Explicit(bounds.iter().map(Duration::as_secs_f64).collect()),
+                max => BucketLayout::Exponential(max as usize),
             },
             waiting_max: usize::try_from(self.store.max_items).unwrap_or(usize::MAX),
             wait: self.store.ttl,
@@ -168,7 +168,7 @@ impl AggregationArguments for Arguments {
         self.metrics_flush_interval
     }
 
-    fn output(&self) -> &Output {
+    fn output(&self) -> &OutputBlock {
         &self.output
     }
 }
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn empty_store_block_has_default_values() {
         let arguments: Arguments = decode("store { }\noutput { }").unwrap();
-        assert_eq!(arguments.store, Store::default());
+        assert_eq!(arguments.store, StoreBlock::default());
     }
 
     #[test]

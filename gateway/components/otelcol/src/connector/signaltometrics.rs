@@ -26,20 +26,20 @@
 
 use common::ArgumentError;
 use connectors::{
-    Buckets,
-    measured::{AttributeSelector, Definition, Kind, Settings},
+    BucketLayout,
+    measured::{AttributeSelector, MeasureSettings, MetricDefinition, MetricKind},
 };
-use ottl::{Level, Measure, StatementError};
+use ottl::{ContextLevel, NumericExpressions, StatementError};
 use protos::Signal;
 use syntax::{Value, decode::Invalid};
 
 use super::{
     super::{
-        DebugMetrics, Output,
+        DebugMetrics, OutputBlock,
         statements::{ErrorMode, explain, pattern},
     },
     measured::{
-        self, DATA_POINTS, Instance, LOGS, MeasuredArguments, SPANS, default_of, signal_with,
+        self, DATA_POINTS, InstanceId, LOGS, MeasuredArguments, SPANS, default_of, signal_with,
     },
 };
 
@@ -49,20 +49,20 @@ use super::{
 pub struct Arguments {
     /// Defines a metric derived from spans.
     #[block]
-    spans: Vec<Metric<SPANS>>,
+    spans: Vec<MetricBlock<SPANS>>,
     /// Defines a metric derived from data points.
     #[block]
-    datapoints: Vec<Metric<DATA_POINTS>>,
+    datapoints: Vec<MetricBlock<DATA_POINTS>>,
     /// Defines a metric derived from log records.
     #[block]
-    logs: Vec<Metric<LOGS>>,
+    logs: Vec<MetricBlock<LOGS>>,
     /// What to do if an expression fails for an item: `propagate` refuses the whole request,
     /// `ignore` logs the error and continues, and `silent` continues without logging.
     #[attr(default = ErrorMode::Propagate)]
     error_mode: ErrorMode,
     /// Where to send the metrics.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -73,7 +73,7 @@ pub struct Arguments {
 /// `nil` are skipped.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Metric<const LEVEL: usize> {
+pub struct MetricBlock<const LEVEL: usize> {
     /// Metric name.
     #[attr]
     name: String,
@@ -88,28 +88,28 @@ pub struct Metric<const LEVEL: usize> {
     conditions: Vec<String>,
     /// A resource attribute to keep. Without this block, all are kept.
     #[block]
-    include_resource_attributes: Vec<Attribute>,
+    include_resource_attributes: Vec<AttributeBlock>,
     /// An attribute to group the data points by.
     #[block]
-    attributes: Vec<Attribute>,
+    attributes: Vec<AttributeBlock>,
     /// Generates a histogram with explicit buckets.
     #[block]
-    histogram: Option<Histogram>,
+    histogram: Option<HistogramBlock>,
     /// Generates an exponential histogram.
     #[block]
     exponential_histogram: Option<ExponentialHistogram>,
     /// Generates a sum.
     #[block]
-    sum: Option<Single>,
+    sum: Option<ScalarMetricBlock>,
     /// Generates a gauge with the value of the last item.
     #[block]
-    gauge: Option<Single>,
+    gauge: Option<ScalarMetricBlock>,
 }
 
 /// An attribute to keep or group by.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Attribute {
+pub struct AttributeBlock {
     /// Attribute key.
     #[attr]
     key: String,
@@ -123,7 +123,7 @@ pub struct Attribute {
 
 /// A histogram with explicit buckets.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Histogram {
+pub struct HistogramBlock {
     /// Upper bounds of the buckets.
     #[attr(default = [2, 4, 6, 8, 10, 50, 100, 200, 400, 800, 1000, 1400, 2000, 5000, 10000, 15000])]
     buckets: Vec<f64>,
@@ -151,13 +151,13 @@ pub struct ExponentialHistogram {
 
 /// A sum or gauge.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Single {
+pub struct ScalarMetricBlock {
     /// OTTL expression for the value.
     #[attr]
     value: String,
 }
 
-impl Attribute {
+impl AttributeBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         match &self.default_value {
             Some(_) if self.optional => Err(ArgumentError::new(
@@ -184,7 +184,7 @@ impl Attribute {
 /// A metric's type and value expressions.
 struct MetricSpec<'a> {
     block: &'static str,
-    kind: Kind,
+    kind: MetricKind,
     values: Vec<&'a String>,
 }
 
@@ -193,29 +193,29 @@ fn values<'a>(value: &'a String, count: &'a String) -> Vec<&'a String> {
     given.filter(|text| !text.is_empty()).collect()
 }
 
-impl<const LEVEL: usize> Metric<LEVEL> {
-    const LEVEL: Level = Level::ALL[LEVEL];
+impl<const LEVEL: usize> MetricBlock<LEVEL> {
+    const LEVEL: ContextLevel = ContextLevel::ALL[LEVEL];
 
     /// Returns the metric types whose blocks are set.
     fn specs(&self) -> impl Iterator<Item = MetricSpec<'_>> {
         let histogram = self.histogram.as_ref().map(|it| MetricSpec {
             block: "histogram",
-            kind: Kind::Histogram(Buckets::Explicit(it.buckets.clone())),
+            kind: MetricKind::Histogram(BucketLayout::Explicit(it.buckets.clone())),
             values: values(&it.value, &it.count),
         });
         let exponential = self.exponential_histogram.as_ref().map(|it| MetricSpec {
             block: "exponential_histogram",
-            kind: Kind::Histogram(Buckets::Exponential(it.max_size as usize)),
+            kind: MetricKind::Histogram(BucketLayout::Exponential(it.max_size as usize)),
             values: values(&it.value, &it.count),
         });
         let sum = self.sum.as_ref().map(|it| MetricSpec {
             block: "sum",
-            kind: Kind::Sum,
+            kind: MetricKind::Sum,
             values: vec![&it.value],
         });
         let gauge = self.gauge.as_ref().map(|it| MetricSpec {
             block: "gauge",
-            kind: Kind::Gauge,
+            kind: MetricKind::Gauge,
             values: vec![&it.value],
         });
         [histogram, exponential, sum, gauge].into_iter().flatten()
@@ -261,9 +261,9 @@ impl<const LEVEL: usize> Metric<LEVEL> {
         Ok(())
     }
 
-    fn measure(&self, specs: &MetricSpec<'_>) -> Result<Measure, Vec<StatementError>> {
+    fn measure(&self, specs: &MetricSpec<'_>) -> Result<NumericExpressions, Vec<StatementError>> {
         let signal = signal_with(Self::LEVEL);
-        Measure::new(
+        NumericExpressions::new(
             signal,
             Self::LEVEL,
             &self.conditions,
@@ -272,20 +272,24 @@ impl<const LEVEL: usize> Metric<LEVEL> {
         )
     }
 
-    fn definitions(metrics: &[Self]) -> Result<Vec<Definition>, Vec<StatementError>> {
+    fn definitions(metrics: &[Self]) -> Result<Vec<MetricDefinition>, Vec<StatementError>> {
         let definitions = metrics.iter().flat_map(|metric| {
             metric.specs().map(|specs| {
-                Ok(Definition {
+                Ok(MetricDefinition {
                     name: metric.name.clone(),
                     description: metric.description.clone(),
                     unit: metric.unit.clone(),
                     measure: metric.measure(&specs)?,
                     kind: specs.kind,
-                    attributes: metric.attributes.iter().map(Attribute::build).collect(),
+                    attributes: metric
+                        .attributes
+                        .iter()
+                        .map(AttributeBlock::build)
+                        .collect(),
                     resource: metric
                         .include_resource_attributes
                         .iter()
-                        .map(Attribute::build)
+                        .map(AttributeBlock::build)
                         .collect(),
                 })
             })
@@ -312,13 +316,13 @@ impl MeasuredArguments for Arguments {
     fn settings(
         &self,
         signal: Signal,
-        instance: &Instance,
-    ) -> Result<Settings, Vec<StatementError>> {
-        Ok(Settings {
+        instance: &InstanceId,
+    ) -> Result<MeasureSettings, Vec<StatementError>> {
+        Ok(MeasureSettings {
             definitions: match signal {
-                Signal::Logs => Metric::definitions(&self.logs)?,
-                Signal::Metrics => Metric::definitions(&self.datapoints)?,
-                Signal::Traces => Metric::definitions(&self.spans)?,
+                Signal::Logs => MetricBlock::definitions(&self.logs)?,
+                Signal::Metrics => MetricBlock::definitions(&self.datapoints)?,
+                Signal::Traces => MetricBlock::definitions(&self.spans)?,
             },
             scope: "signaltometricsconnector",
             looks_around: false,
@@ -332,7 +336,7 @@ impl MeasuredArguments for Arguments {
         })
     }
 
-    fn output(&self) -> &Output {
+    fn output(&self) -> &OutputBlock {
         &self.output
     }
 }
@@ -343,10 +347,10 @@ mod tests {
 
     use super::*;
 
-    fn settings(text: &str, signal: Signal) -> Result<Settings, String> {
+    fn settings(text: &str, signal: Signal) -> Result<MeasureSettings, String> {
         let arguments = decode::<Arguments>(&format!("{text}\noutput {{ }}"))?;
         Ok(arguments
-            .settings(signal, &Instance("me".to_owned()))
+            .settings(signal, &InstanceId("me".to_owned()))
             .unwrap())
     }
 
@@ -366,13 +370,13 @@ mod tests {
             panic!("{:?}", specs.definitions);
         };
         assert!(
-            matches!(&took.kind, Kind::Histogram(Buckets::Explicit(bounds)) if bounds.len() == 16)
+            matches!(&took.kind, MetricKind::Histogram(BucketLayout::Explicit(bounds)) if bounds.len() == 16)
         );
         assert_eq!(took.resource[0].key, "service.name");
         assert!(took.attributes[0].is_optional);
         assert_eq!(
             settings(text, Signal::Logs).unwrap().definitions[0].kind,
-            Kind::Sum
+            MetricKind::Sum
         );
         assert!(
             settings(text, Signal::Metrics)

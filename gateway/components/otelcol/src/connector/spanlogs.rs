@@ -38,7 +38,7 @@ use protos::{
 };
 
 use super::{
-    super::{ConsumerHandle, Output, exporter::debug::text::plain, logfmt},
+    super::{ConsumerHandle, OutputBlock, exporter::debug::text::plain, logfmt},
     derived::forward,
 };
 
@@ -74,15 +74,15 @@ pub struct Arguments {
     spans: bool,
     /// Overrides the keys of the standard fields.
     #[block(default)]
-    overrides: Overrides,
+    overrides: OverridesBlock,
     /// Where to send the logs.
     #[block]
-    output: Output,
+    output: OutputBlock,
 }
 
 /// The keys of the standard fields.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Overrides {
+pub struct OverridesBlock {
     /// Key for the span duration.
     #[attr(default = "dur")]
     duration_key: String,
@@ -103,7 +103,7 @@ pub struct Overrides {
     trace_id_key: String,
 }
 
-impl Default for Overrides {
+impl Default for OverridesBlock {
     fn default() -> Self {
         Self {
             duration_key: "dur".to_owned(),
@@ -455,7 +455,7 @@ mod tests {
     #[test]
     fn empty_overrides_block_has_default_keys() {
         let arguments: Arguments = decode("overrides { }\noutput { }").unwrap();
-        assert_eq!(arguments.overrides, Overrides::default());
+        assert_eq!(arguments.overrides, OverridesBlock::default());
     }
 
     #[test]

@@ -31,14 +31,14 @@ use std::{collections::HashSet, time::Duration};
 
 use common::ArgumentError;
 use connectors::{
-    Buckets,
-    spanmetrics::{DEFAULT_DIMENSIONS, Settings, SpanMetrics, Unit},
+    BucketLayout,
+    spanmetrics::{DEFAULT_DIMENSIONS, SpanMetrics, SpanMetricsSettings, TimeUnit},
 };
 use engine::graph::ComponentContext;
 use protos::otlp::metrics::v1::AggregationTemporality;
 
 use super::{
-    super::{DebugMetrics, Output},
+    super::{DebugMetrics, OutputBlock},
     aggregation::{self, AggregationArguments},
 };
 
@@ -100,22 +100,22 @@ pub struct Arguments {
     series_expiration: Duration,
     /// An additional label for all metrics.
     #[block(name = "dimension")]
-    dimensions: Vec<Dimension>,
+    dimensions: Vec<DimensionBlock>,
     /// An additional label for the `calls` metric.
     #[block(name = "calls_dimension")]
-    calls_dimensions: Vec<Dimension>,
+    calls_dimensions: Vec<DimensionBlock>,
     /// Configures the duration histogram.
     #[block]
-    histogram: Histogram,
+    histogram: HistogramBlock,
     /// Configures the `events` metric.
     #[block]
-    events: Option<Events>,
+    events: Option<EventsBlock>,
     /// Configures exemplars.
     #[block]
-    exemplars: Option<Exemplars>,
+    exemplars: Option<ExemplarsBlock>,
     /// Where to send the metrics.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -136,7 +136,7 @@ pub enum Temporality {
 /// is required.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Dimension {
+pub struct DimensionBlock {
     /// Attribute key.
     #[attr]
     name: Option<String>,
@@ -148,7 +148,7 @@ pub struct Dimension {
     glob: Option<String>,
 }
 
-impl Dimension {
+impl DimensionBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         let refuse = |argument, why: &str| Err(ArgumentError::new(argument, why));
         let is_set = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
@@ -175,14 +175,14 @@ impl Dimension {
     }
 }
 
-fn build(dimensions: &[Dimension]) -> Vec<connectors::Dimension> {
-    dimensions.iter().map(Dimension::build).collect()
+fn build(dimensions: &[DimensionBlock]) -> Vec<connectors::Dimension> {
+    dimensions.iter().map(DimensionBlock::build).collect()
 }
 
 /// Configures the duration histogram. Either `explicit` or `exponential` is required.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Histogram {
+pub struct HistogramBlock {
     /// Disables the duration histogram.
     #[attr(default = false)]
     disable: bool,
@@ -191,16 +191,16 @@ pub struct Histogram {
     unit: DurationUnit,
     /// An additional label for the `duration` metric.
     #[block(name = "dimension")]
-    dimensions: Vec<Dimension>,
+    dimensions: Vec<DimensionBlock>,
     /// Uses explicit buckets.
     #[block]
-    explicit: Option<Explicit>,
+    explicit: Option<ExplicitBuckets>,
     /// Uses exponential buckets.
     #[block]
-    exponential: Option<Exponential>,
+    exponential: Option<ExponentialBuckets>,
 }
 
-impl Histogram {
+impl HistogramBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         match (&self.explicit, &self.exponential) {
             (Some(_), Some(_)) => Err(ArgumentError::new(
@@ -212,7 +212,7 @@ impl Histogram {
         }
     }
 
-    fn buckets(&self) -> Option<Buckets> {
+    fn buckets(&self) -> Option<BucketLayout> {
         let buckets = match (&self.explicit, &self.exponential) {
             _ if self.disable => return None,
             (Some(explicit), _) => {
@@ -220,11 +220,11 @@ impl Histogram {
                 bounds.sort_unstable();
                 bounds.dedup();
                 let unit = self.unit.build();
-                Buckets::Explicit(bounds.into_iter().map(|bound| unit.of(bound)).collect())
+                BucketLayout::Explicit(bounds.into_iter().map(|bound| unit.of(bound)).collect())
             }
             (None, exponential) => {
                 let max_size = exponential.as_ref().map_or(0, |it| it.max_size);
-                Buckets::Exponential(max_size as usize)
+                BucketLayout::Exponential(max_size as usize)
             }
         };
         Some(buckets)
@@ -243,17 +243,17 @@ pub enum DurationUnit {
 }
 
 impl DurationUnit {
-    fn build(self) -> Unit {
+    fn build(self) -> TimeUnit {
         match self {
-            Self::Milliseconds => Unit::Milliseconds,
-            Self::Seconds => Unit::Seconds,
+            Self::Milliseconds => TimeUnit::Milliseconds,
+            Self::Seconds => TimeUnit::Seconds,
         }
     }
 }
 
 /// Explicit histogram buckets.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Explicit {
+pub struct ExplicitBuckets {
     /// Upper bounds of the buckets.
     #[attr(default = ["2ms", "4ms", "6ms", "8ms", "10ms", "50ms", "100ms", "200ms", "400ms", "800ms", "1s", "1400ms", "2s", "5s", "10s", "15s"])]
     buckets: Vec<Duration>,
@@ -262,13 +262,13 @@ pub struct Explicit {
 /// Exponential histogram buckets.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Exponential {
+pub struct ExponentialBuckets {
     /// Maximum number of buckets.
     #[attr(default = 160)]
     max_size: u32,
 }
 
-impl Exponential {
+impl ExponentialBuckets {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.max_size {
             0 => Err(ArgumentError::new("max_size", "must be greater than 0")),
@@ -280,16 +280,16 @@ impl Exponential {
 /// Configures the `events` metric, which counts span events.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Events {
+pub struct EventsBlock {
     /// Whether to generate the metric.
     #[attr(default = false)]
     enabled: bool,
     /// An additional label, which may also come from an event attribute. At least one is required.
     #[block(name = "dimension")]
-    dimensions: Vec<Dimension>,
+    dimensions: Vec<DimensionBlock>,
 }
 
-impl Events {
+impl EventsBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.enabled && self.dimensions.is_empty() {
             Err(ArgumentError::new(
@@ -304,7 +304,7 @@ impl Events {
 
 /// Configures exemplars, which link data points to spans.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Exemplars {
+pub struct ExemplarsBlock {
     /// Whether to attach exemplars.
     #[attr(default = false)]
     enabled: bool,
@@ -346,12 +346,12 @@ impl Arguments {
 impl AggregationArguments for Arguments {
     type Aggregate = SpanMetrics;
 
-    fn settings(&self, ctx: &ComponentContext) -> Settings {
+    fn settings(&self, ctx: &ComponentContext) -> SpanMetricsSettings {
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let has_instance = self.include_collector_instance_id;
         let events = self.events.as_ref().filter(|events| events.enabled);
         let exemplars = self.exemplars.as_ref().filter(|it| it.enabled);
-        Settings {
+        SpanMetricsSettings {
             namespace: self.namespace.clone(),
             temporality: match self.aggregation_temporality {
                 Temporality::Cumulative => AggregationTemporality::Cumulative,
@@ -381,7 +381,7 @@ impl AggregationArguments for Arguments {
         self.metrics_flush_interval
     }
 
-    fn output(&self) -> &Output {
+    fn output(&self) -> &OutputBlock {
         &self.output
     }
 }
@@ -440,7 +440,10 @@ mod tests {
             );
             decode::<Arguments>(&text).unwrap().histogram.buckets()
         };
-        assert_eq!(buckets("ms"), Some(Buckets::Explicit(vec![50.0, 1000.0])));
-        assert_eq!(buckets("s"), Some(Buckets::Explicit(vec![0.05, 1.0])));
+        assert_eq!(
+            buckets("ms"),
+            Some(BucketLayout::Explicit(vec![50.0, 1000.0]))
+        );
+        assert_eq!(buckets("s"), Some(BucketLayout::Explicit(vec![0.05, 1.0])));
     }
 }

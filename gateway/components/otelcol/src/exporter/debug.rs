@@ -32,7 +32,7 @@ use engine::{
 };
 use protos::Signal;
 
-use self::{outputs::Outputs, sampler::Sampler};
+use self::{outputs::DebugOutputs, sampler::LogSampler};
 use super::super::DebugMetrics;
 
 /// Larger requests are only counted in live debugging, since their text would be several times this
@@ -90,7 +90,7 @@ pub struct Exports {
 
 /// The `otelcol.exporter.debug` component.
 pub struct Component {
-    printer: Arc<Printer>,
+    printer: Arc<DebugPrinter>,
     ctx: ComponentContext,
     is_failing: AtomicBool,
 }
@@ -101,7 +101,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
-            printer: Arc::new(Printer::new(&arguments, ctx.id().clone())?),
+            printer: Arc::new(DebugPrinter::new(&arguments, ctx.id().clone())?),
             ctx,
             is_failing: AtomicBool::new(false),
         })
@@ -121,7 +121,7 @@ impl graph::Component for Component {
 impl Component {
     /// Writes a batch and records the outcome. Failures are not retried, so that a console cannot
     /// hold up other destinations.
-    async fn show(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn print_batch(&self, batch: Batch) -> Result<Staged, Refusal> {
         let otlp = batch.payload.otlp()?;
         let (signal, items) = (otlp.signal(), otlp.items());
         let body = otlp
@@ -154,7 +154,7 @@ impl Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.show(batch))
+        Box::pin(self.print_batch(batch))
     }
 }
 
@@ -192,32 +192,32 @@ impl Arguments {
 }
 
 /// Formats and writes telemetry.
-struct Printer {
+struct DebugPrinter {
     component: Arc<str>,
     verbosity: Verbosity,
-    sampler: Sampler,
+    sampler: LogSampler,
     /// `None` writes to Corten's own log.
-    outputs: Option<Outputs>,
+    outputs: Option<DebugOutputs>,
 }
 
-impl Printer {
+impl DebugPrinter {
     fn new(arguments: &Arguments, component: Arc<str>) -> Result<Self, String> {
         let outputs = if arguments.use_internal_logger {
             None
         } else {
-            Some(Outputs::new(&arguments.output_paths))
+            Some(DebugOutputs::new(&arguments.output_paths))
         };
         Ok(Self {
             component,
             verbosity: arguments.level()?,
-            sampler: Sampler::new(arguments.sampling_initial, arguments.sampling_thereafter),
+            sampler: LogSampler::new(arguments.sampling_initial, arguments.sampling_thereafter),
             outputs,
         })
     }
 
     fn print(&self, signal: Signal, items: u64, body: &Bytes) -> Result<(), String> {
         if self.sampler.allows(signal, false) {
-            self.summarise(&Summary::of(signal, items, body))
+            self.summarise(&RequestSummary::of(signal, items, body))
                 .map_err(|error| error.to_string())?;
         }
         if self.verbosity == Verbosity::Basic || !self.sampler.allows(signal, true) {
@@ -238,8 +238,8 @@ impl Printer {
         }
     }
 
-    fn summarise(&self, summary: &Summary) -> Result<(), outputs::WriteError> {
-        let Summary {
+    fn summarise(&self, summary: &RequestSummary) -> Result<(), outputs::WriteError> {
+        let RequestSummary {
             signal,
             resources,
             metrics,
@@ -269,14 +269,14 @@ impl Printer {
 }
 
 /// The counts of a request.
-struct Summary {
+struct RequestSummary {
     signal: Signal,
     resources: u64,
     metrics: u64,
     items: u64,
 }
 
-impl Summary {
+impl RequestSummary {
     fn of(signal: Signal, items: u64, body: &[u8]) -> Self {
         let (mut resources, mut metrics) = (0, 0);
         for resource in protos::resources(body) {
@@ -297,7 +297,7 @@ impl Summary {
     }
 }
 
-impl std::fmt::Display for Summary {
+impl std::fmt::Display for RequestSummary {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self {
             signal,

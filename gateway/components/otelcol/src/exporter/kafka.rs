@@ -26,19 +26,21 @@ use engine::{
     net::tls::ClientTls,
 };
 use kafka::{
-    Error, ResponseError,
-    compression::{Codec as Packing, Method},
-    producer::{Acks, Hasher, Message, Options, Partitioner, Producer as Writer},
+    KafkaError, ResponseError,
+    compression::{CompressionCodec as Packing, CompressionMethod},
+    producer::{
+        KeyHasher, Partitioner, Producer as Writer, ProducerMessage, ProducerOptions, RequiredAcks,
+    },
 };
-use messages::{Encoding, RecordEncoder, Route};
+use messages::{MessageEncoding, RecordEncoder, SignalRoute};
 use protos::Signal;
 use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{
         DebugMetrics,
-        kafka::{Authentication, Metadata, access},
-        storage::unsent::Unsent,
+        kafka::{AuthenticationBlock, MetadataBlock, access},
+        storage::queue_import::QueueImporter,
     },
     blocks::{ClientTlsBlock, RetryOnFailure, SendingQueue, ready},
 };
@@ -95,7 +97,7 @@ pub struct Arguments {
     topic_from_attribute: String,
     /// Authentication with the brokers.
     #[block(default)]
-    authentication: Authentication,
+    authentication: AuthenticationBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -104,13 +106,13 @@ pub struct Arguments {
     logs: Option<SignalBlock>,
     /// How cluster metadata is fetched.
     #[block]
-    metadata: Option<Metadata>,
+    metadata: Option<MetadataBlock>,
     /// Topic and encoding for metrics.
     #[block]
     metrics: Option<SignalBlock>,
     /// Producer settings.
     #[block(default)]
-    producer: Producer,
+    producer: ProducerBlock,
     /// How records are assigned to partitions.
     #[block(default)]
     record_partitioner: RecordPartitioner,
@@ -148,7 +150,7 @@ pub struct SignalBlock {
 
 /// Producer settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Producer {
+pub struct ProducerBlock {
     /// Whether to create missing topics, if the cluster allows it.
     #[attr(default = true)]
     allow_auto_topic_creation: bool,
@@ -247,14 +249,14 @@ impl RecordPartitioner {
         match hasher {
             _ if self.round_robin => Partitioner::RoundRobin,
             _ if self.least_backup => Partitioner::LeastBackup,
-            Some(HasherName::Murmur2) => Partitioner::Key(Hasher::Murmur2),
-            _ => Partitioner::Key(Hasher::Fnv),
+            Some(HasherName::Murmur2) => Partitioner::Key(KeyHasher::Murmur2),
+            _ => Partitioner::Key(KeyHasher::Fnv),
         }
     }
 }
 
-impl Producer {
-    fn method(&self) -> Result<Method, ArgumentError> {
+impl ProducerBlock {
+    fn method(&self) -> Result<CompressionMethod, ArgumentError> {
         let codec = match self.compression.as_str() {
             "" | "none" => Packing::None,
             "gzip" => Packing::Gzip,
@@ -283,14 +285,14 @@ impl Producer {
             }
             level => level.and_then(|level| i32::try_from(level).ok()),
         };
-        Ok(Method { codec, level })
+        Ok(CompressionMethod { codec, level })
     }
 
-    fn acks(&self) -> Result<Acks, ArgumentError> {
+    fn acks(&self) -> Result<RequiredAcks, ArgumentError> {
         match self.required_acks {
-            0 => Ok(Acks::None),
-            1 => Ok(Acks::Leader),
-            -1 => Ok(Acks::All),
+            0 => Ok(RequiredAcks::None),
+            1 => Ok(RequiredAcks::Leader),
+            -1 => Ok(RequiredAcks::All),
             _ => Err(ArgumentError::new("required_acks", "must be 0, 1 or -1")),
         }
     }
@@ -340,7 +342,7 @@ impl Arguments {
     }
 
     /// Returns the routing settings for a signal.
-    fn route(&self, signal: Signal) -> Result<Route, messages::EncodingError> {
+    fn route(&self, signal: Signal) -> Result<SignalRoute, messages::EncodingError> {
         let (block, default_topic) = match signal {
             Signal::Logs => (&self.logs, "otlp_logs"),
             Signal::Metrics => (&self.metrics, "otlp_metrics"),
@@ -354,18 +356,18 @@ impl Arguments {
         };
         let block = block.as_ref().unwrap_or(&old);
         let partition = match signal {
-            Signal::Logs if self.partition_logs_by_trace_id => Some(messages::Partition::Trace),
+            Signal::Logs if self.partition_logs_by_trace_id => Some(messages::PartitionKey::Trace),
             Signal::Logs if self.partition_logs_by_resource_attributes => {
-                Some(messages::Partition::Resource)
+                Some(messages::PartitionKey::Resource)
             }
             Signal::Metrics if self.partition_metrics_by_resource_attributes => {
-                Some(messages::Partition::Resource)
+                Some(messages::PartitionKey::Resource)
             }
-            Signal::Traces if self.partition_traces_by_id => Some(messages::Partition::Trace),
+            Signal::Traces if self.partition_traces_by_id => Some(messages::PartitionKey::Trace),
             _ => None,
         };
-        Ok(Route {
-            encoding: Encoding::named(signal, &block.encoding)?,
+        Ok(SignalRoute {
+            encoding: MessageEncoding::named(signal, &block.encoding)?,
             topic: match block.topic.as_str() {
                 "" => default_topic.to_owned(),
                 topic => topic.to_owned(),
@@ -397,7 +399,7 @@ impl Arguments {
         let tls = access.tls.as_ref().map(|(tls, _)| tls.clone());
         let writer = Writer::new(
             access.cluster(),
-            Options {
+            ProducerOptions {
                 acks: producer.acks().map_err(wrong)?,
                 compression: producer.method().map_err(wrong)?,
                 partitioner: self.record_partitioner.partitioner(),
@@ -445,14 +447,14 @@ impl graph::Component for Component {
         for signal in signals {
             routes.push(arguments.route(signal)?);
         }
-        let context_keys = routes.iter().flat_map(Route::context_keys).collect();
+        let context_keys = routes.iter().flat_map(SignalRoute::context_keys).collect();
         let bytes_max = arguments.producer.max_message_bytes;
         let mut queue = arguments.sending_queue.settings();
         if let Some(queue) = &mut queue {
             queue.merge_bytes_max = queue.merge_bytes_max.min(bytes_max);
         }
         let (writer, tls) = arguments.writer()?;
-        let cluster = Cluster {
+        let cluster = KafkaDestination {
             writer,
             tls,
             encoder: Arc::new(RecordEncoder {
@@ -487,25 +489,25 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let unsent = Unsent {
+        let unsent = QueueImporter {
             ctx: &self.ctx,
             to: &*self.sender,
             folder: self.left_in.as_deref(),
             kinds: &["kafka"],
         };
-        Ok(unsent.beside(self.sender.run(stop)).await?)
+        Ok(unsent.run_alongside(self.sender.run(stop)).await?)
     }
 }
 
 /// The Kafka cluster as a delivery destination.
-struct Cluster {
+struct KafkaDestination {
     writer: Writer,
     tls: Option<Arc<ClientTls>>,
     encoder: Arc<RecordEncoder>,
     timeout: Duration,
 }
 
-impl Cluster {
+impl KafkaDestination {
     async fn attempt(&self, request: Request) -> Verdict {
         let encoder = self.encoder.clone();
         let records = offload(request.frame.bytes.len(), move || encoder.record(request)).await;
@@ -531,7 +533,7 @@ impl Cluster {
         }
     }
 
-    async fn write(&self, records: Vec<(String, Vec<Message>)>) -> Result<(), Error> {
+    async fn write(&self, records: Vec<(String, Vec<ProducerMessage>)>) -> Result<(), KafkaError> {
         for (topic, messages) in records {
             self.writer.write(&topic, messages).await?;
         }
@@ -539,7 +541,7 @@ impl Cluster {
     }
 }
 
-impl Destination for Cluster {
+impl Destination for KafkaDestination {
     fn send(&self, request: Request) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }
@@ -550,14 +552,14 @@ impl Destination for Cluster {
 }
 
 /// Maps a Kafka error to a delivery result.
-fn verdict(error: &Error) -> Verdict {
+fn verdict(error: &KafkaError) -> Verdict {
     let (after, message) = (None, error.to_string());
     match error {
-        Error::Unreachable(_) => Verdict::Retry { after, message },
-        Error::Broken(_) => Verdict::Unanswered { after, message },
-        Error::Unreadable(_) => Verdict::refused("unreadable", message),
-        Error::Unauthenticated(_) => Verdict::Pause { message },
-        Error::Answer(answer) => match answer {
+        KafkaError::Unreachable(_) => Verdict::Retry { after, message },
+        KafkaError::Broken(_) => Verdict::Unanswered { after, message },
+        KafkaError::Unreadable(_) => Verdict::refused("unreadable", message),
+        KafkaError::Unauthenticated(_) => Verdict::Pause { message },
+        KafkaError::Answer(answer) => match answer {
             ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge => {
                 Verdict::TooLarge { message }
             }
@@ -588,7 +590,7 @@ mod tests {
         let route = arguments.route(Signal::Traces).unwrap();
         assert_eq!(
             (&*route.topic, route.encoding),
-            ("otlp_spans", Encoding::Protobuf)
+            ("otlp_spans", MessageEncoding::Protobuf)
         );
         assert!(arguments.writer().is_ok());
         let old = "protocol_version = \"2.1.0\"\ntopic = \"all\"\nencoding = \"otlp_json\"\n\
@@ -597,11 +599,11 @@ mod tests {
         let routes = [Signal::Logs, Signal::Metrics].map(|signal| old.route(signal).unwrap());
         assert_eq!(
             (&*routes[0].topic, routes[0].encoding),
-            ("lines", Encoding::Raw)
+            ("lines", MessageEncoding::Raw)
         );
         assert_eq!(
             (&*routes[1].topic, routes[1].encoding),
-            ("all", Encoding::Json)
+            ("all", MessageEncoding::Json)
         );
         for (bad, part) in [
             ("brokers = []", "at least one broker"),
@@ -637,13 +639,13 @@ mod tests {
         for producer in ["", "producer { }"] {
             let text = format!("protocol_version = \"2.1.0\"\n{producer}");
             let arguments = decode::<Arguments>(&text).unwrap();
-            assert!(matches!(arguments.producer.acks(), Ok(Acks::All)));
+            assert!(matches!(arguments.producer.acks(), Ok(RequiredAcks::All)));
         }
     }
 
     #[test]
     fn classifies_broker_errors() {
-        let of = |answer| verdict(&Error::Answer(answer));
+        let of = |answer| verdict(&KafkaError::Answer(answer));
         let large = of(ResponseError::MessageTooLarge);
         assert!(matches!(large, Verdict::TooLarge { .. }));
         let moved = of(ResponseError::NotLeaderOrFollower);
@@ -652,7 +654,7 @@ mod tests {
         assert!(matches!(denied, Verdict::Pause { .. }));
         let invalid = of(ResponseError::InvalidRecord);
         assert!(matches!(invalid, Verdict::Refused(_)));
-        let broken = verdict(&Error::Broken("connection closed".to_owned()));
+        let broken = verdict(&KafkaError::Broken("connection closed".to_owned()));
         assert!(matches!(broken, Verdict::Unanswered { .. }));
     }
 }

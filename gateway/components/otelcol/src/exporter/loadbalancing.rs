@@ -56,12 +56,12 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{
-    placement::Placement,
-    resolver::{Resolver, endpoint},
+    placement::BackendRing,
+    resolver::{ResolverBlock, endpoint},
     routing::RoutingKey,
 };
 use super::{
-    super::{DebugMetrics, storage::unsent::Unsent},
+    super::{DebugMetrics, storage::queue_import::QueueImporter},
     blocks::{RetryOnFailure, SendingQueue},
     otlp,
 };
@@ -94,10 +94,10 @@ pub struct Arguments {
     timeout: Duration,
     /// How to discover the backends.
     #[block]
-    resolver: Resolver,
+    resolver: ResolverBlock,
     /// How to send to the backends.
     #[block(default)]
-    protocol: Protocol,
+    protocol: ProtocolBlock,
     /// Ignored except for `storage`. Each backend has its own queue, configured in `protocol`.
     #[block]
     sending_queue: Option<SendingQueue>,
@@ -111,7 +111,7 @@ pub struct Arguments {
 
 /// The protocol for the backends. Only OTLP over gRPC is available.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Protocol {
+pub struct ProtocolBlock {
     /// Settings as in `otelcol.exporter.otlp`.
     #[block(default)]
     otlp: OtlpSettings,
@@ -125,7 +125,7 @@ pub struct OtlpSettings {
     timeout: Duration,
     /// gRPC client settings.
     #[block(default)]
-    client: otlp::Connection,
+    client: otlp::ConnectionSettings,
     /// Configures each backend's queue.
     #[block(default)]
     queue: SendingQueue,
@@ -139,7 +139,7 @@ impl OtlpSettings {
     fn to(&self, backend: &str, debug_metrics: &DebugMetrics) -> otlp::Arguments {
         otlp::Arguments {
             timeout: self.timeout,
-            client: otlp::Client {
+            client: otlp::GrpcClientBlock {
                 endpoint: endpoint(backend),
                 connection: self.client.clone(),
             },
@@ -160,8 +160,8 @@ pub struct Exports {
 
 /// A snapshot of the backends and their senders.
 #[derive(Default)]
-struct Pool {
-    placement: Placement,
+struct BackendPool {
+    placement: BackendRing,
     senders: Vec<(String, Arc<Sender>)>,
 }
 
@@ -169,7 +169,7 @@ struct Pool {
 type LastBackends = Mutex<BTreeSet<String>>;
 
 /// A running sender.
-struct Running {
+struct RunningSender {
     stop: CancellationToken,
     task: AbortOnDropHandle<()>,
 }
@@ -178,7 +178,7 @@ struct Running {
 pub struct Component {
     ctx: ComponentContext,
     arguments: Arguments,
-    pool: ArcSwap<Pool>,
+    pool: ArcSwap<BackendPool>,
     pauses: Arc<Pauses>,
 }
 
@@ -240,7 +240,7 @@ impl graph::Component for Component {
         };
         let queue = self.arguments.sending_queue.as_ref();
         let left_in = queue.and_then(SendingQueue::left_in);
-        let unsent = Unsent {
+        let unsent = QueueImporter {
             ctx: &self.ctx,
             to: &*self,
             folder: left_in.as_deref(),
@@ -252,7 +252,7 @@ impl graph::Component for Component {
                 ended = self.follow(backends, &stop) => Ok(ended?),
             }
         };
-        unsent.beside(delivery).await
+        unsent.run_alongside(delivery).await
     }
 }
 
@@ -292,7 +292,7 @@ impl Component {
         mut backends: watch::Receiver<BTreeSet<String>>,
         stop: &CancellationToken,
     ) -> Result<(), String> {
-        let mut running: BTreeMap<String, Running> = BTreeMap::new();
+        let mut running: BTreeMap<String, RunningSender> = BTreeMap::new();
         let removal = Removal::default();
         loop {
             let names = running.keys().map(|backend| self.queue_name(backend));
@@ -314,21 +314,25 @@ impl Component {
     }
 
     /// Starts senders for new backends and stops those of removed ones.
-    async fn change(&self, present: &BTreeSet<String>, running: &mut BTreeMap<String, Running>) {
+    async fn change(
+        &self,
+        present: &BTreeSet<String>,
+        running: &mut BTreeMap<String, RunningSender>,
+    ) {
         let pool = self.pool_of(present);
         for (backend, sender) in &pool.senders {
-            let start = || Running::start(sender.clone());
+            let start = || RunningSender::start(sender.clone());
             running.entry(backend.clone()).or_insert_with(start);
         }
         tracing::info!(component = %self.ctx.id(), backends = ?present, "backends changed");
         self.pool.store(pool.into());
         let gone = running.extract_if(.., |backend, _| !present.contains(backend));
-        let gone: Vec<Running> = gone.map(|(_, running)| running).collect();
+        let gone: Vec<RunningSender> = gone.map(|(_, running)| running).collect();
         end(gone).await;
     }
 
     /// Builds a pool for `backends`, reusing existing senders.
-    fn pool_of(&self, backends: &BTreeSet<String>) -> Pool {
+    fn pool_of(&self, backends: &BTreeSet<String>) -> BackendPool {
         let before = self.pool.load();
         let sender = |backend: &String| {
             let mut present = before.senders.iter();
@@ -344,8 +348,8 @@ impl Component {
             }
         };
         let senders: Vec<_> = backends.iter().filter_map(sender).collect();
-        Pool {
-            placement: Placement::new(senders.iter().map(|(name, _)| &**name)),
+        BackendPool {
+            placement: BackendRing::new(senders.iter().map(|(name, _)| &**name)),
             senders,
         }
     }
@@ -447,7 +451,7 @@ impl Component {
         }
     }
 
-    async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn route_batch(&self, batch: Batch) -> Result<Staged, Refusal> {
         let otlp = batch.payload.otlp()?;
         let (signal, key) = (otlp.signal(), self.arguments.routing_key);
         if !key.applies_to(signal) {
@@ -487,11 +491,11 @@ impl Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.route_batch(batch))
     }
 }
 
-impl Running {
+impl RunningSender {
     fn start(sender: Arc<Sender>) -> Self {
         let stop = CancellationToken::new();
         let task = tokio::spawn({
@@ -511,7 +515,7 @@ impl Running {
 }
 
 /// Stops senders and waits for them.
-async fn end(running: impl IntoIterator<Item = Running>) {
+async fn end(running: impl IntoIterator<Item = RunningSender>) {
     let ending = running.into_iter().map(|running| {
         running.stop.cancel();
         running.task

@@ -23,9 +23,9 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, ConsumerHandle},
     net::{
         dial,
-        grpc_client::{Call, Channel, Fault},
-        peers::{self, Balancing, Pings},
-        proxy::Proxy,
+        grpc_client::{CallError, GrpcChannel, OutgoingCall},
+        peers::{self, BalancingPolicy, KeepaliveSettings},
+        proxy::ProxyConfig,
         tls::ClientTls,
     },
 };
@@ -35,7 +35,7 @@ use syntax::{ByteSize, OptionalSecret};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{ClientAuth, DebugMetrics, Handler, storage::unsent::Unsent},
+    super::{AuthHandler, ClientAuth, DebugMetrics, storage::queue_import::QueueImporter},
     blocks::{
         ClientTlsBlock, Compression, RetryOnFailure, SendingQueue, buffer, header_map, limit, ready,
     },
@@ -50,7 +50,7 @@ pub struct Arguments {
     pub timeout: Duration,
     /// The connection to the backend.
     #[block]
-    pub client: Client,
+    pub client: GrpcClientBlock,
     /// Retries of failed requests.
     #[block(default)]
     pub retry_on_failure: RetryOnFailure,
@@ -66,27 +66,27 @@ pub struct Arguments {
 /// honoured.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(warnings = Self::warnings)]
-pub struct Client {
+pub struct GrpcClientBlock {
     /// `host:port` of the backend. The default port is 443.
     #[attr]
     pub endpoint: String,
     #[squash]
-    pub connection: Connection,
+    pub connection: ConnectionSettings,
 }
 
 /// Connection settings. The `HTTPS_PROXY` and `NO_PROXY` environment variables are honoured.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Connection {
+pub struct ConnectionSettings {
     /// The handler of an `otelcol.auth` component that authenticates requests.
     #[attr]
-    pub auth: Option<Handler>,
+    pub auth: Option<AuthHandler>,
     /// Overrides the `:authority` header, which defaults to `endpoint`.
     #[attr(default)]
     pub authority: String,
     /// Whether requests are spread over all addresses of the backend, or sent to the first that is
     /// reachable.
     #[attr(default = "round_robin")]
-    pub balancer_name: Balancer,
+    pub balancer_name: BalancerName,
     /// Compression of requests: `gzip`, `zstd`, `snappy` or `none`.
     #[attr(default = "gzip")]
     pub compression: Compression,
@@ -105,7 +105,7 @@ pub struct Connection {
     pub write_buffer_size: ByteSize,
     /// Pings that detect dead connections.
     #[block]
-    pub keepalive: Option<Keepalive>,
+    pub keepalive: Option<KeepaliveBlock>,
     /// TLS settings.
     #[block(default)]
     pub tls: ClientTlsBlock,
@@ -113,7 +113,7 @@ pub struct Connection {
 
 /// Keepalive pings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Keepalive {
+pub struct KeepaliveBlock {
     /// Idle time after which the backend is pinged; at least 10 s, as in Alloy. `"0s"` disables
     /// pings.
     #[attr(default = "0s")]
@@ -129,7 +129,7 @@ pub struct Keepalive {
 
 /// How requests are spread over the addresses of a host name.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Balancer {
+pub enum BalancerName {
     /// Each address in turn.
     #[keyword("round_robin", "")]
     RoundRobin,
@@ -143,8 +143,8 @@ impl Arguments {
     ///
     /// # Errors
     /// Returns a message that names the invalid argument.
-    pub fn delivery(&self) -> Result<(Settings, Backend), ComponentError> {
-        let backend = Backend::new(self)?;
+    pub fn delivery(&self) -> Result<(Settings, GrpcBackend), ComponentError> {
+        let backend = GrpcBackend::new(self)?;
         let settings = Settings {
             queue: self.sending_queue.settings(),
             retry: self.retry_on_failure.settings(),
@@ -201,13 +201,13 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let unsent = Unsent {
+        let unsent = QueueImporter {
             ctx: &self.ctx,
             to: &*self.sender,
             folder: self.left_in.as_deref(),
             kinds: &["otlp", "otlp_grpc"],
         };
-        Ok(unsent.beside(self.sender.run(stop)).await?)
+        Ok(unsent.run_alongside(self.sender.run(stop)).await?)
     }
 }
 
@@ -218,8 +218,8 @@ const PING_WAIT_MIN: Duration = Duration::from_secs(10);
 const PING_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Sends requests to a gRPC backend.
-pub struct Backend {
-    channel: Channel,
+pub struct GrpcBackend {
+    channel: GrpcChannel,
     has_endpoint: bool,
     tls: Option<Arc<ClientTls>>,
     headers: HeaderMap,
@@ -242,7 +242,7 @@ fn refusal(auth: &dyn ClientAuth, is_encrypted: bool) -> Option<&'static str> {
         .map(|_| "signs requests, which gRPC does not allow: use otelcol.exporter.otlphttp")
 }
 
-impl Backend {
+impl GrpcBackend {
     /// Creates the client without connecting.
     ///
     /// # Errors
@@ -254,8 +254,8 @@ impl Backend {
     /// Creates a client from connection settings and the timeout of a call.
     ///
     /// # Errors
-    /// As [`Backend::new`].
-    pub fn to(client: &Client, timeout: Duration) -> Result<Self, ComponentError> {
+    /// As [`GrpcBackend::new`].
+    pub fn to(client: &GrpcClientBlock, timeout: Duration) -> Result<Self, ComponentError> {
         let endpoint = client.endpoint.as_str();
         let client = &client.connection;
         let place = if endpoint.is_empty() {
@@ -265,7 +265,7 @@ impl Backend {
         };
         let destination = destination(place, client.tls.insecure)?;
         let is_encrypted = destination.scheme_str() == Some("https");
-        let auth = client.auth.as_ref().map(Handler::client).transpose()?;
+        let auth = client.auth.as_ref().map(AuthHandler::client).transpose()?;
         let refusal = auth.as_deref().and_then(|auth| refusal(auth, is_encrypted));
         let authority = match client.authority.as_str() {
             "" => None,
@@ -279,7 +279,7 @@ impl Backend {
                 .as_ref()
                 .map(|name: &http::uri::Authority| name.host().to_owned())
         });
-        let settings = peers::Settings {
+        let settings = peers::PeerSettings {
             destination,
             dial: dial::Settings {
                 tls: if is_encrypted {
@@ -288,7 +288,7 @@ impl Backend {
                     None
                 },
                 server_name,
-                proxy: Some(Proxy::from_environment()),
+                proxy: Some(ProxyConfig::from_environment()),
                 always_tunnel: true,
                 read_buffer_bytes: buffer(
                     "read_buffer_size",
@@ -297,16 +297,16 @@ impl Backend {
                 ..dial::Settings::default()
             },
             balancing: match client.balancer_name {
-                Balancer::RoundRobin => Balancing::RoundRobin,
-                Balancer::PickFirst => Balancing::PickFirst,
+                BalancerName::RoundRobin => BalancingPolicy::RoundRobin,
+                BalancerName::PickFirst => BalancingPolicy::PickFirst,
             },
-            pings: client.keepalive.as_ref().and_then(Keepalive::pings),
+            pings: client.keepalive.as_ref().and_then(KeepaliveBlock::pings),
             send_buffer_bytes: buffer("write_buffer_size", client.write_buffer_size)?,
         };
         Ok(Self {
             has_endpoint: !endpoint.is_empty(),
             tls: settings.dial.tls.clone(),
-            channel: Channel::new(settings, authority, client.wait_for_ready),
+            channel: GrpcChannel::new(settings, authority, client.wait_for_ready),
             headers: header_map(&client.headers)?,
             auth,
             refusal,
@@ -330,8 +330,8 @@ impl Backend {
         match answer.await {
             Err(message) => Verdict::Unready { message },
             Ok(Ok(message)) => classify::grpc(signal, Ok(&message)),
-            Ok(Err(Fault::Status(status))) => classify::grpc(signal, Err(&status)),
-            Ok(Err(Fault::NoAnswer(fault))) => Verdict::no_answer(fault.to_string()),
+            Ok(Err(CallError::Status(status))) => classify::grpc(signal, Err(&status)),
+            Ok(Err(CallError::NoAnswer(fault))) => Verdict::no_answer(fault.to_string()),
         }
     }
 
@@ -345,7 +345,7 @@ impl Backend {
         codec: Codec,
         message: Vec<Bytes>,
         metadata: &Metadata,
-    ) -> Result<Result<Bytes, Fault>, String> {
+    ) -> Result<Result<Bytes, CallError>, String> {
         self.ready()?;
         if let Some(why) = self.refusal {
             return Err(format!("client.auth {why}"));
@@ -354,7 +354,7 @@ impl Backend {
         if let Some(auth) = &self.auth {
             auth.apply(metadata, &mut headers)?;
         }
-        let call = Call {
+        let call = OutgoingCall {
             path,
             codec,
             message,
@@ -365,7 +365,7 @@ impl Backend {
     }
 }
 
-impl Destination for Backend {
+impl Destination for GrpcBackend {
     fn send(&self, request: Request) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }
@@ -387,14 +387,14 @@ impl Destination for Backend {
     }
 }
 
-impl Keepalive {
-    fn pings(&self) -> Option<Pings> {
+impl KeepaliveBlock {
+    fn pings(&self) -> Option<KeepaliveSettings> {
         let timeout = match self.ping_response_timeout {
             Duration::ZERO => PING_RESPONSE_TIMEOUT,
             timeout => timeout,
         };
         let interval = self.ping_wait.max(PING_WAIT_MIN);
-        let pings = Pings {
+        let pings = KeepaliveSettings {
             interval,
             timeout,
             while_idle: self.ping_without_stream,
@@ -412,7 +412,7 @@ fn path(signal: Signal) -> PathAndQuery {
     })
 }
 
-impl Client {
+impl GrpcClientBlock {
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
         if self.endpoint.is_empty() {
             return vec![("endpoint", NOWHERE)];
@@ -423,7 +423,7 @@ impl Client {
              otelcol.exporter.otlphttp";
         let has_path = place.trim_matches('/').contains('/');
         let path = has_path.then_some(("endpoint", why));
-        let Connection { auth, tls, .. } = &self.connection;
+        let ConnectionSettings { auth, tls, .. } = &self.connection;
         let auth = auth.as_ref().and_then(|auth| auth.client().ok());
         let destination = destination(&self.endpoint, tls.insecure);
         let is_encrypted = destination.is_ok_and(|place| place.scheme_str() == Some("https"));
@@ -515,7 +515,7 @@ mod tests {
 
     #[test]
     fn pings_are_off_by_default_and_have_a_minimum_interval() {
-        let keepalive = |wait: u64, answer: u64| Keepalive {
+        let keepalive = |wait: u64, answer: u64| KeepaliveBlock {
             ping_wait: Duration::from_secs(wait),
             ping_response_timeout: Duration::from_secs(answer),
             ping_without_stream: true,

@@ -21,7 +21,7 @@ use engine::{
     net::{
         client::{self, USER_AGENT},
         dial,
-        proxy::Proxy,
+        proxy::ProxyConfig,
         tls::ClientTls,
     },
 };
@@ -35,7 +35,7 @@ use syntax::{ByteSize, OptionalSecret};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{ClientAuth, DebugMetrics, Handler, storage::unsent::Unsent},
+    super::{AuthHandler, ClientAuth, DebugMetrics, storage::queue_import::QueueImporter},
     blocks::{
         ClientTlsBlock, Compression, RetryOnFailure, SendingQueue, buffer, header_map, limit, ready,
     },
@@ -46,7 +46,7 @@ use super::{
 pub struct Arguments {
     /// Encoding of requests: `proto` or `json`.
     #[attr(default = "proto")]
-    pub encoding: Encoding,
+    pub encoding: RequestEncoding,
     /// The URL for logs. Defaults to `client.endpoint` followed by `/v1/logs`.
     #[attr(default)]
     pub logs_endpoint: String,
@@ -58,7 +58,7 @@ pub struct Arguments {
     pub traces_endpoint: String,
     /// The connection to the backend.
     #[block]
-    pub client: Client,
+    pub client: HttpClientBlock,
     /// Retries of failed requests.
     #[block(default)]
     pub retry_on_failure: RetryOnFailure,
@@ -72,7 +72,7 @@ pub struct Arguments {
 
 /// The encoding of requests.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encoding {
+pub enum RequestEncoding {
     /// Protobuf.
     #[keyword("proto")]
     Proto,
@@ -83,7 +83,7 @@ pub enum Encoding {
 
 /// The connection to the backend. Redirects are never followed.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Client {
+pub struct HttpClientBlock {
     /// The base URL, to which `/v1/logs`, `/v1/metrics` or `/v1/traces` is appended. If at least
     /// one signal has its own URL, this may be empty or invalid; the other signals then stay queued
     /// until they get a URL.
@@ -91,7 +91,7 @@ pub struct Client {
     pub endpoint: String,
     /// The handler of an `otelcol.auth` component that authenticates requests.
     #[attr]
-    pub auth: Option<Handler>,
+    pub auth: Option<AuthHandler>,
     /// Compression of requests: `gzip`, `zlib`, `deflate`, `snappy`, `zstd` or `none`.
     #[attr(default = "gzip")]
     pub compression: Compression,
@@ -144,7 +144,7 @@ pub struct Client {
     pub compression_params: Option<CompressionParams>,
     /// Cookies, for load balancers with sticky sessions.
     #[block]
-    pub cookies: Option<Cookies>,
+    pub cookies: Option<CookiesBlock>,
     /// TLS settings for `https` URLs.
     #[block(default)]
     pub tls: ClientTlsBlock,
@@ -161,7 +161,7 @@ pub struct CompressionParams {
 
 /// Cookie settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Cookies {
+pub struct CookiesBlock {
     /// Whether cookies from the backend are stored and sent back.
     #[attr(default = false)]
     pub enabled: bool,
@@ -189,7 +189,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let left_in = arguments.sending_queue.left_in();
-        let backend = Backend::new(&arguments)?;
+        let backend = OtlpHttpBackend::new(&arguments)?;
         admit(&ctx, &backend)?;
         let settings = Settings {
             queue: arguments.sending_queue.settings(),
@@ -219,13 +219,13 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let unsent = Unsent {
+        let unsent = QueueImporter {
             ctx: &self.ctx,
             to: &*self.sender,
             folder: self.left_in.as_deref(),
             kinds: &["otlphttp", "otlp_http"],
         };
-        Ok(unsent.beside(self.sender.run(stop)).await?)
+        Ok(unsent.run_alongside(self.sender.run(stop)).await?)
     }
 }
 
@@ -233,7 +233,7 @@ impl graph::Component for Component {
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Sends requests to an OTLP/HTTP backend.
-pub struct Backend {
+pub struct OtlpHttpBackend {
     client: client::Client,
     tls: Option<Arc<ClientTls>>,
     /// The URL of each signal, or why it has none.
@@ -249,12 +249,12 @@ pub struct Backend {
 /// The encoding and compression of request bodies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct BodyFormat {
-    encoding: Encoding,
+    encoding: RequestEncoding,
     codec: Codec,
     level: Option<i32>,
 }
 
-impl Backend {
+impl OtlpHttpBackend {
     /// Creates the client without connecting.
     ///
     /// # Errors
@@ -277,7 +277,7 @@ impl Backend {
                 level: block.compression_params.as_ref().map(level).transpose()?,
             },
             headers,
-            auth: block.auth.as_ref().map(Handler::client).transpose()?,
+            auth: block.auth.as_ref().map(AuthHandler::client).transpose()?,
             timeout: limit(block.timeout),
         })
     }
@@ -336,7 +336,7 @@ impl Backend {
     }
 }
 
-impl Destination for Backend {
+impl Destination for OtlpHttpBackend {
     fn send(&self, request: Request) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }
@@ -353,7 +353,7 @@ impl Destination for Backend {
 impl BodyFormat {
     /// Whether queued bodies are sent unchanged.
     fn is_passthrough(self) -> bool {
-        self.encoding == Encoding::Proto && self.level.is_none()
+        self.encoding == RequestEncoding::Proto && self.level.is_none()
     }
 
     /// Converts a body to this format.
@@ -377,8 +377,8 @@ impl BodyFormat {
         let plain = frame.codec.decompress(&frame.bytes, frame.plain_length);
         let plain = plain.map_err(|error| error.to_string())?;
         let message = match self.encoding {
-            Encoding::Proto => plain,
-            Encoding::Json => protos::json::from_protobuf(signal, &plain)
+            RequestEncoding::Proto => plain,
+            RequestEncoding::Json => protos::json::from_protobuf(signal, &plain)
                 .map_err(|error| format!("cannot encode the request as JSON: {error}"))?
                 .into(),
         };
@@ -396,8 +396,8 @@ impl BodyFormat {
     /// Sets the headers that describe the body, overriding configured ones.
     fn describe(self, codec: Codec, headers: &mut HeaderMap) {
         let content_type = match self.encoding {
-            Encoding::Proto => "application/x-protobuf",
-            Encoding::Json => "application/json",
+            RequestEncoding::Proto => "application/x-protobuf",
+            RequestEncoding::Json => "application/json",
         };
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
         headers.remove(header::CONTENT_LENGTH);
@@ -410,7 +410,7 @@ impl BodyFormat {
     }
 }
 
-impl Client {
+impl HttpClientBlock {
     fn settings(
         &self,
         urls: &[&Uri],
@@ -424,8 +424,8 @@ impl Client {
             &["http/1.1"]
         };
         let proxy = match self.proxy_url.as_str() {
-            "" => Proxy::from_environment(),
-            url => Proxy::explicit(url).context("client")?,
+            "" => ProxyConfig::from_environment(),
+            url => ProxyConfig::explicit(url).context("client")?,
         };
         // The proxy may use TLS even if no backend does.
         let needs_tls = is_encrypted || self.proxy_url.starts_with("https:");

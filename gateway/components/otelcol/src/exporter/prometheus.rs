@@ -38,7 +38,7 @@ use prometheus_client::metrics::counter::Counter;
 use protos::prometheus::from_otlp::{Converted, Converter, Dropped, OUTPUT_BYTES_MAX, Options};
 use tokio_util::sync::CancellationToken;
 
-use self::cache::{SeriesCache, Transaction};
+use self::cache::{CacheTransaction, SeriesCache};
 use super::super::{ConsumerHandle, DebugMetrics};
 
 /// Arguments of `otelcol.exporter.prometheus`.
@@ -173,12 +173,12 @@ impl graph::Component for Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.convert_batch(batch))
     }
 }
 
 impl Component {
-    async fn take(&self, mut batch: Batch) -> Result<Staged, Refusal> {
+    async fn convert_batch(&self, mut batch: Batch) -> Result<Staged, Refusal> {
         let tenant = batch.context.tenant.clone();
         let (signal, items) = (batch.signal(), batch.items());
         if signal != Signal::Metrics {
@@ -239,7 +239,7 @@ impl Component {
     fn convert(
         &self,
         otlp: &Otlp,
-        transaction: &mut Transaction<'_>,
+        transaction: &mut CacheTransaction<'_>,
     ) -> Result<Converted, Refusal> {
         let bytes = otlp
             .bytes()

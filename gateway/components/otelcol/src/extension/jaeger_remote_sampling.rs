@@ -30,11 +30,11 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{
         Address,
-        answer::{Answer, plain, refuse},
-        cors::Cors,
-        grpc::{self, Reply},
-        grpc_server::{Call, Service},
-        share::Share,
+        cors::CorsPolicy,
+        grpc::{self, GrpcResponseBody},
+        grpc_server::{GrpcMethodService, IncomingCall},
+        reservation::RequestReservation,
+        response::{Answer, plain, refuse},
     },
 };
 use http::{
@@ -45,14 +45,14 @@ use http::{
 use http_body_util::Full;
 use hyper::body::Incoming;
 use prost::Message;
-use source::{Remote, Source, StrategyRequest};
-use strategy::{Document, Strategy};
+use source::{RemoteStrategyClient, StrategyRequest, StrategySource};
+use strategy::{SamplingStrategy, StrategyDocument};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::super::{
     DebugMetrics,
-    receiver::{GrpcSettings, HttpSettings, Identification, encoding, is_grpc},
+    receiver::{ClientIdentifier, GrpcSettings, HttpSettings, encoding, is_grpc},
 };
 
 /// Arguments of `otelcol.extension.jaeger_remote_sampling`.
@@ -61,13 +61,13 @@ use super::super::{
 pub struct Arguments {
     /// The HTTP server. At least one of `http` and `grpc` is required.
     #[block]
-    http: Option<Http>,
+    http: Option<HttpServerBlock>,
     /// The gRPC server.
     #[block]
-    grpc: Option<Grpc>,
+    grpc: Option<GrpcServerBlock>,
     /// Where to get the sampling strategies.
     #[block]
-    source: Source,
+    source: StrategySource,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -76,7 +76,7 @@ pub struct Arguments {
 /// The HTTP server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
-pub struct Http {
+pub struct HttpServerBlock {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:5778")]
     endpoint: String,
@@ -87,7 +87,7 @@ pub struct Http {
 /// The gRPC server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
-pub struct Grpc {
+pub struct GrpcServerBlock {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:14250")]
     endpoint: String,
@@ -108,7 +108,7 @@ impl Arguments {
     }
 }
 
-impl Http {
+impl HttpServerBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         let address = Address::new("tcp", &self.endpoint).map(drop);
         address.map_err(|error| ArgumentError::new("endpoint", error))
@@ -120,7 +120,7 @@ impl Http {
     }
 }
 
-impl Grpc {
+impl GrpcServerBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         let address = self.settings.address(&self.endpoint).map(drop);
         address.map_err(|error| ArgumentError::new("endpoint", error))
@@ -193,12 +193,12 @@ impl graph::Component for Component {
 
 /// A source of sampling strategies.
 enum StrategyProvider {
-    Document(ArcSwap<Document>),
-    Remote(Box<Remote>),
+    Document(ArcSwap<StrategyDocument>),
+    Remote(Box<RemoteStrategyClient>),
 }
 
 impl StrategyProvider {
-    async fn strategy(&self, service: &str) -> Result<Strategy, String> {
+    async fn strategy(&self, service: &str) -> Result<SamplingStrategy, String> {
         match self {
             Self::Document(current) => Ok(current.load().strategy(service)),
             Self::Remote(remote) => remote.strategy(service).await,
@@ -249,19 +249,19 @@ impl Component {
     }
 }
 
-impl Http {
+impl HttpServerBlock {
     fn handler(&self) -> Result<HttpHandler, ComponentError> {
         let cors = self.settings.cors.as_ref().map(|cors| cors.rules());
         Ok(HttpHandler {
-            identification: Identification::new(self.settings.auth.as_ref(), false, None)?,
+            identification: ClientIdentifier::new(self.settings.auth.as_ref(), false, None)?,
             cors: cors.transpose()?.unwrap_or_default(),
         })
     }
 }
 
-impl Grpc {
-    fn identification(&self) -> Result<Identification, ComponentError> {
-        Ok(Identification::new(
+impl GrpcServerBlock {
+    fn identification(&self) -> Result<ClientIdentifier, ComponentError> {
+        Ok(ClientIdentifier::new(
             self.settings.auth.as_ref(),
             false,
             None,
@@ -271,8 +271,8 @@ impl Grpc {
 
 /// Handles HTTP requests.
 struct HttpHandler {
-    identification: Identification,
-    cors: Cors,
+    identification: ClientIdentifier,
+    cors: CorsPolicy,
 }
 
 impl HttpHandler {
@@ -328,21 +328,21 @@ async fn serve_strategy(head: &Parts, provider: &StrategyProvider) -> Answer {
 
 /// The `SamplingManager` gRPC service.
 struct GrpcService {
-    identification: Identification,
+    identification: ClientIdentifier,
     message_max: u64,
     memory: MemoryBudget,
     provider: Arc<StrategyProvider>,
 }
 
-impl Service for GrpcService {
-    async fn answer(&self, call: &mut Call) -> Response<Reply> {
+impl GrpcMethodService for GrpcService {
+    async fn answer(&self, call: &mut IncomingCall) -> Response<GrpcResponseBody> {
         if !is_grpc(&call.head.headers) {
-            let mut response = Response::new(Reply::default());
+            let mut response = Response::new(GrpcResponseBody::default());
             *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return response;
         }
         match self.strategy(call).await {
-            Ok(strategy) => grpc::succeed(grpc::frame(&grpc::Message {
+            Ok(strategy) => grpc::succeed(grpc::frame(&grpc::GrpcMessage {
                 compressed: false,
                 bytes: Bytes::from(strategy.encode_to_vec()),
             })),
@@ -352,7 +352,7 @@ impl Service for GrpcService {
 }
 
 impl GrpcService {
-    async fn strategy(&self, call: &mut Call) -> Result<Strategy, Status> {
+    async fn strategy(&self, call: &mut IncomingCall) -> Result<SamplingStrategy, Status> {
         let head = &call.head;
         if head.uri.path() != source::METHOD {
             let message = format!("unknown method {}", grpc::shorten(head.uri.path()));
@@ -364,8 +364,8 @@ impl GrpcService {
             .await
             .map_err(told)?;
         let codec = encoding(&head.headers)?;
-        let (mut body, mut share) = (call.body(), Share::new(self.memory.clone()));
-        let (codec, body) = grpc::take(&mut body, codec, self.message_max, &mut share)
+        let (mut body, mut share) = (call.body(), RequestReservation::new(self.memory.clone()));
+        let (codec, body) = grpc::read_message(&mut body, codec, self.message_max, &mut share)
             .await
             .map_err(told)?;
         let question = codec.decompress(&body, self.message_max);

@@ -37,18 +37,18 @@ use std::sync::Arc;
 use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Context, Effects, Refusal},
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
 };
 use protos::{
     Resource, Scope, Signal,
     edit::{Message, edit},
 };
 
-use self::action::{Action, ActionBlock, Bound};
+use self::action::{ActionBlock, AttributeAction, BoundAction};
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output},
-    edited::{Edited, rewrite},
-    matching::{MatchBlock, Selection},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock},
+    edited::{EditedRequest, rewrite},
+    matching::{ItemSelection, MatchBlock},
 };
 
 /// Arguments of `otelcol.processor.attributes`.
@@ -66,7 +66,7 @@ pub struct Arguments {
     exclude: Option<MatchBlock>,
     /// Where to send the processed data.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -78,7 +78,7 @@ impl Arguments {
     }
 
     /// Compiles the item selection for each signal that has an output.
-    fn selections(&self) -> Result<Vec<(Signal, Selection)>, ArgumentError> {
+    fn selections(&self) -> Result<Vec<(Signal, ItemSelection)>, ArgumentError> {
         let outputs = [
             (Signal::Logs, &self.output.logs),
             (Signal::Metrics, &self.output.metrics),
@@ -86,7 +86,8 @@ impl Arguments {
         ];
         let led = outputs.into_iter().filter(|(_, output)| !output.is_empty());
         led.map(|(signal, _)| {
-            let selection = Selection::new(signal, self.include.as_ref(), self.exclude.as_ref())?;
+            let selection =
+                ItemSelection::new(signal, self.include.as_ref(), self.exclude.as_ref())?;
             Ok((signal, selection))
         })
         .collect()
@@ -102,9 +103,9 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.attributes` component.
-pub type Component = Processing<Editor>;
+pub type Component = ProcessorComponent<AttributeEditor>;
 
-impl Processor for Editor {
+impl Processor for AttributeEditor {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -131,19 +132,19 @@ impl Processor for Editor {
         let (items, context) = (batch.items(), batch.context.clone());
         rewrite(batch, ctx, |signal, body| {
             let body = self.edit(signal, body, &context)?;
-            Some(Edited { body, items })
+            Some(EditedRequest { body, items })
         })
     }
 }
 
 /// The compiled actions and item selections.
 #[derive(Debug)]
-pub struct Editor {
-    actions: Vec<Action>,
-    selections: Vec<(Signal, Selection)>,
+pub struct AttributeEditor {
+    actions: Vec<AttributeAction>,
+    selections: Vec<(Signal, ItemSelection)>,
 }
 
-impl Editor {
+impl AttributeEditor {
     fn compile(arguments: &Arguments) -> Result<Self, ArgumentError> {
         let actions = arguments.actions.iter().map(ActionBlock::compile);
         Ok(Self {
@@ -155,7 +156,7 @@ impl Editor {
     /// Returns the edited request, or `None` if nothing changes.
     fn edit(&self, signal: Signal, body: &[u8], context: &Context) -> Option<Vec<u8>> {
         let (_, selection) = self.selections.iter().find(|(of, _)| *of == signal)?;
-        let actions: Vec<Bound<'_>> = self.actions.iter().map(|a| a.bind(context)).collect();
+        let actions: Vec<BoundAction<'_>> = self.actions.iter().map(|a| a.bind(context)).collect();
         let actions = &*actions;
         edit(signal, body, |resource| {
             let Some(open) = selection.resource(Resource::new(resource.bytes())) else {
@@ -180,7 +181,7 @@ impl Editor {
 }
 
 /// Applies the actions to an item.
-fn change<'a>(actions: &'a [Bound<'a>], item: &mut Message<'_, 'a>) {
+fn change<'a>(actions: &'a [BoundAction<'a>], item: &mut Message<'_, 'a>) {
     item.attributes(|list| actions.iter().for_each(|action| action.apply(list)));
 }
 

@@ -35,7 +35,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
 };
 
-use super::super::{ConsumerHandle, DebugMetrics, Output, output::Outputs};
+use super::super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
 
 /// Default maximum number of items per request.
 const SEND_BATCH_MAX_SIZE: u32 = 3000;
@@ -65,7 +65,7 @@ pub struct Arguments {
     timeout: Duration,
     /// Where to send the data.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -116,8 +116,8 @@ pub struct Component {
     ctx: ComponentContext,
     merging: Merging,
     metadata_keys: Vec<String>,
-    combinations: Combinations,
-    outputs: Outputs,
+    combinations: MetadataCombinations,
+    outputs: SignalRouter,
 }
 
 impl graph::Component for Component {
@@ -134,7 +134,7 @@ impl graph::Component for Component {
         Ok(Self {
             ctx,
             merging,
-            combinations: Combinations::new(arguments.metadata_cardinality_limit),
+            combinations: MetadataCombinations::new(arguments.metadata_cardinality_limit),
             metadata_keys: arguments.metadata_keys,
             outputs,
         })
@@ -166,12 +166,12 @@ impl Consumer for Component {
 /// The metadata combinations seen so far. They are never evicted, so a client that keeps sending
 /// new ones hits the limit instead of exhausting memory.
 #[derive(Debug)]
-struct Combinations {
+struct MetadataCombinations {
     limit: usize,
     seen: Mutex<HashSet<Metadata>>,
 }
 
-impl Combinations {
+impl MetadataCombinations {
     fn new(limit: u32) -> Self {
         Self {
             limit: limit as usize,
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn metadata_cardinality_is_limited() {
-        let combinations = Combinations::new(2);
+        let combinations = MetadataCombinations::new(2);
         for value in ["a", "b", "a"] {
             assert_eq!(combinations.admit(&metadata(value)), Ok(()));
         }
@@ -225,7 +225,7 @@ mod tests {
             (RefusalKind::Invalid, false)
         );
         assert_eq!(combinations.admit(&Metadata::default()), Ok(()));
-        let unbounded = Combinations::new(0);
+        let unbounded = MetadataCombinations::new(0);
         assert!((0..100).all(|n| unbounded.admit(&metadata(&n.to_string())).is_ok()));
     }
 
@@ -237,7 +237,7 @@ mod tests {
             send_batch_max_size: Some(0),
             send_batch_size: 10,
             timeout: Duration::from_millis(200),
-            output: Output::default(),
+            output: OutputBlock::default(),
             debug_metrics: None,
         };
         assert_eq!(good.check(), Ok(()));

@@ -30,12 +30,12 @@ use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
     graph::{self, ComponentContext, ComponentError},
 };
-use protos::{Deltas, First, Metric, MetricKind, totals};
+use protos::{DeltaState, FirstPointPolicy, Metric, MetricKind, totals};
 use tokio_util::sync::CancellationToken;
 
-use self::journal::Journals;
+use self::journal::TenantJournals;
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
     matching::{MatchType, StringMatcher},
     series::{PendingChange, TenantStates, convert, forward, lock},
 };
@@ -59,7 +59,7 @@ pub struct Arguments {
     exclude: Option<MetricFilter>,
     /// Where to send the metrics.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -187,8 +187,8 @@ pub struct Component {
 /// State that is kept across reloads.
 #[derive(Default)]
 struct ReloadState {
-    tenants: TenantStates<Deltas>,
-    journals: Journals,
+    tenants: TenantStates<DeltaState>,
+    journals: TenantJournals,
 }
 
 impl graph::Component for Component {
@@ -196,7 +196,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let outputs: Outputs = arguments.output.outputs(&ctx);
+        let outputs: SignalRouter = arguments.output.outputs(&ctx);
         Ok(Self::new(&arguments, ctx, Arc::new(outputs))?)
     }
 
@@ -253,9 +253,9 @@ impl Component {
         let deltas = self.state.tenants.of(&tenant);
         let journal = self.state.journals.of(&self.ctx, &tenant, &deltas).await?;
         let first = match self.initial_value {
-            InitialValue::Auto => First::Since(journal.begun()),
-            InitialValue::Keep => First::Kept,
-            InitialValue::Drop => First::Dropped,
+            InitialValue::Auto => FirstPointPolicy::Since(journal.begun()),
+            InitialValue::Keep => FirstPointPolicy::Kept,
+            InitialValue::Drop => FirstPointPolicy::Dropped,
         };
         let matchers = self.matchers.clone();
         let converted = convert(&self.ctx, &batch, move |body| {

@@ -26,11 +26,11 @@ use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
     graph::{self, ComponentContext, ComponentError},
 };
-use protos::Totals;
+use protos::RunningTotals;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
     series::{PendingChange, TenantStates, convert, forward, lock},
 };
 
@@ -47,7 +47,7 @@ pub struct Arguments {
     max_streams: u64,
     /// Where to send the metrics.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -76,7 +76,7 @@ pub struct Component {
     ctx: ComponentContext,
     max_stale: Duration,
     series_max: usize,
-    tenants: Arc<TenantStates<Totals>>,
+    tenants: Arc<TenantStates<RunningTotals>>,
     output: Arc<dyn Consumer>,
 }
 
@@ -85,7 +85,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let outputs: Outputs = arguments.output.outputs(&ctx);
+        let outputs: SignalRouter = arguments.output.outputs(&ctx);
         Ok(Self::new(&arguments, ctx, Arc::new(outputs)))
     }
 

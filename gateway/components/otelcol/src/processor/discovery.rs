@@ -21,7 +21,7 @@ use std::{collections::HashMap, net::IpAddr, sync::Arc};
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
     discovery::Target,
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
 };
 use protos::{
     AttributeValue, Signal, count_items,
@@ -29,8 +29,8 @@ use protos::{
 };
 
 use super::{
-    super::{ConsumerHandle, Output},
-    edited::{Edited, rewrite},
+    super::{ConsumerHandle, OutputBlock},
+    edited::{EditedRequest, rewrite},
 };
 
 /// Arguments of `otelcol.processor.discovery`.
@@ -49,7 +49,7 @@ pub struct Arguments {
     pod_associations: Vec<PodAssociation>,
     /// Where to send the traces.
     #[block]
-    output: Output,
+    output: OutputBlock,
 }
 
 /// How an attribute is set.
@@ -95,7 +95,7 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.discovery` component.
-pub type Component = Processing<LabelsByHost>;
+pub type Component = ProcessorComponent<LabelsByHost>;
 
 impl Processor for LabelsByHost {
     type Arguments = Arguments;
@@ -129,7 +129,7 @@ impl Processor for LabelsByHost {
         rewrite(batch, ctx, |signal, body| {
             let body = self.add(body, client)?;
             let items = count_items(signal, &body);
-            Some(Edited { body, items })
+            Some(EditedRequest { body, items })
         })
     }
 }

@@ -11,7 +11,7 @@ use protos::Signal;
 
 /// An encoded request.
 #[derive(Debug)]
-pub(super) struct Edited {
+pub(super) struct EditedRequest {
     pub(super) body: Vec<u8>,
     /// Number of log records, data points or spans.
     pub(super) items: u64,
@@ -24,7 +24,7 @@ pub(super) struct Edited {
 pub(super) fn rewrite(
     batch: &mut Batch,
     ctx: &ComponentContext,
-    edit: impl FnOnce(Signal, &[u8]) -> Option<Edited>,
+    edit: impl FnOnce(Signal, &[u8]) -> Option<EditedRequest>,
 ) -> Result<(), Refusal> {
     let (signal, body) = request(batch)?;
     match edit(signal, &body) {
@@ -51,10 +51,10 @@ pub(super) fn request(batch: &Batch) -> Result<(Signal, Bytes), Refusal> {
 pub(super) fn replace(
     batch: &mut Batch,
     ctx: &ComponentContext,
-    edited: Edited,
+    edited: EditedRequest,
 ) -> Result<(), Refusal> {
     let signal = batch.payload.otlp()?.signal();
-    let Edited { body, items } = edited;
+    let EditedRequest { body, items } = edited;
     // The source keeps its own reservation for the original request.
     let memory = ctx.services().memory();
     let reservation = memory

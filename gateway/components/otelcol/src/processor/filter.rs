@@ -31,22 +31,24 @@ use std::sync::Arc;
 use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal, offload},
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
 };
-use ottl::{Client, Conditions, EvalError, Filter, Level, StatementError};
+use ottl::{
+    ClientInfo, ConditionFilter, ConditionSequence, ContextLevel, EvalError, StatementError,
+};
 use protos::{Signal, count_items};
 use syntax::decode::Invalid;
 
 use super::{
     super::{
-        ConsumerHandle, DebugMetrics, Output,
-        failures::RateLimitedLog,
+        ConsumerHandle, DebugMetrics, OutputBlock,
+        rate_limited_log::RateLimitedLog,
         statements::{
-            ErrorMode, LOGS, METRICS, StatementContext, TRACES, client, explain, note, pattern,
-            sentence,
+            ErrorMode, LOGS, METRICS, StatementContext, TRACES, client, explain, pattern,
+            report_failures, sentence,
         },
     },
-    edited::{Edited, replace, request},
+    edited::{EditedRequest, replace, request},
 };
 
 /// Arguments of `otelcol.processor.filter`. An item is dropped if it meets any condition.
@@ -70,16 +72,16 @@ pub struct Arguments {
     log_conditions: Vec<ConditionBlock<LOGS>>,
     /// Deprecated form of `trace_conditions`.
     #[block]
-    traces: Option<Traces>,
+    traces: Option<TraceConditions>,
     /// Deprecated form of `metric_conditions`.
     #[block]
-    metrics: Option<Metrics>,
+    metrics: Option<MetricConditions>,
     /// Deprecated form of `log_conditions`.
     #[block]
-    logs: Option<Logs>,
+    logs: Option<LogConditions>,
     /// Where to send the remaining data.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -101,7 +103,7 @@ pub struct ConditionBlock<const SIGNAL: usize> {
 /// Conditions for spans and span events.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Traces {
+pub struct TraceConditions {
     /// Drops spans that meet any of these conditions.
     #[attr(default)]
     span: Vec<String>,
@@ -113,7 +115,7 @@ pub struct Traces {
 /// Conditions for metrics and data points.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Metrics {
+pub struct MetricConditions {
     /// Drops metrics that meet any of these conditions.
     #[attr(default)]
     metric: Vec<String>,
@@ -125,7 +127,7 @@ pub struct Metrics {
 /// Conditions for log records.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Logs {
+pub struct LogConditions {
     /// Drops log records that meet any of these conditions.
     #[attr(default)]
     log_record: Vec<String>,
@@ -137,13 +139,13 @@ impl<const SIGNAL: usize> ConditionBlock<SIGNAL> {
         compiled.map_err(|wrong| explain(&wrong, &[("conditions", &self.conditions)]))
     }
 
-    fn compile(&self) -> Result<Vec<Conditions>, Vec<StatementError>> {
+    fn compile(&self) -> Result<Vec<ConditionSequence>, Vec<StatementError>> {
         let signal = Signal::ALL[SIGNAL];
         match self.context {
-            None => Conditions::infer(signal, &self.conditions, pattern),
+            None => ConditionSequence::infer(signal, &self.conditions, pattern),
             Some(context) => {
                 let conditions =
-                    Conditions::new(signal, context.into(), &self.conditions, pattern)?;
+                    ConditionSequence::new(signal, context.into(), &self.conditions, pattern)?;
                 Ok(vec![conditions])
             }
         }
@@ -151,12 +153,15 @@ impl<const SIGNAL: usize> ConditionBlock<SIGNAL> {
 }
 
 /// An argument name, the context that it implies, and its conditions.
-type List<'a> = (&'static str, Level, &'a [String]);
+type List<'a> = (&'static str, ContextLevel, &'a [String]);
 
-fn compile(signal: Signal, lists: &[List<'_>]) -> Result<Vec<Conditions>, Vec<StatementError>> {
+fn compile(
+    signal: Signal,
+    lists: &[List<'_>],
+) -> Result<Vec<ConditionSequence>, Vec<StatementError>> {
     let given = lists.iter().filter(|(_, _, list)| !list.is_empty());
     given
-        .map(|(_, level, list)| Conditions::new(signal, *level, list, pattern))
+        .map(|(_, level, list)| ConditionSequence::new(signal, *level, list, pattern))
         .collect()
 }
 
@@ -167,11 +172,11 @@ fn check(signal: Signal, lists: &[List<'_>]) -> Result<(), Invalid> {
     })
 }
 
-impl Traces {
+impl TraceConditions {
     fn lists(&self) -> [List<'_>; 2] {
         [
-            ("span", Level::Span, &self.span),
-            ("spanevent", Level::SpanEvent, &self.spanevent),
+            ("span", ContextLevel::Span, &self.span),
+            ("spanevent", ContextLevel::SpanEvent, &self.spanevent),
         ]
     }
 
@@ -180,11 +185,11 @@ impl Traces {
     }
 }
 
-impl Metrics {
+impl MetricConditions {
     fn lists(&self) -> [List<'_>; 2] {
         [
-            ("metric", Level::Metric, &self.metric),
-            ("datapoint", Level::DataPoint, &self.datapoint),
+            ("metric", ContextLevel::Metric, &self.metric),
+            ("datapoint", ContextLevel::DataPoint, &self.datapoint),
         ]
     }
 
@@ -193,9 +198,9 @@ impl Metrics {
     }
 }
 
-impl Logs {
+impl LogConditions {
     fn lists(&self) -> [List<'_>; 1] {
-        [("log_record", Level::Log, &self.log_record)]
+        [("log_record", ContextLevel::Log, &self.log_record)]
     }
 
     fn check(&self) -> Result<(), Invalid> {
@@ -224,10 +229,10 @@ impl Arguments {
     }
 
     /// Compiles the conditions for a signal.
-    fn conditions(&self, signal: Signal) -> Result<Vec<Conditions>, Vec<StatementError>> {
+    fn conditions(&self, signal: Signal) -> Result<Vec<ConditionSequence>, Vec<StatementError>> {
         fn all<const SIGNAL: usize>(
             blocks: &[ConditionBlock<SIGNAL>],
-        ) -> Result<Vec<Conditions>, Vec<StatementError>> {
+        ) -> Result<Vec<ConditionSequence>, Vec<StatementError>> {
             let compiled: Result<Vec<_>, _> = blocks.iter().map(ConditionBlock::compile).collect();
             Ok(compiled?.into_iter().flatten().collect())
         }
@@ -259,15 +264,15 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.filter` component.
-pub type Component = Processing<Filterer>;
+pub type Component = ProcessorComponent<FilterProcessor>;
 
 /// Holds the rules in an `Arc`, because large requests are filtered on a blocking thread.
 #[derive(Debug)]
-pub struct Filterer {
-    rules: Arc<Rules>,
+pub struct FilterProcessor {
+    rules: Arc<FilterRules>,
 }
 
-impl Processor for Filterer {
+impl Processor for FilterProcessor {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -278,7 +283,7 @@ impl Processor for Filterer {
     }
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let rules = Rules::new(&arguments, ctx.id()).map_err(|wrong| sentence(&wrong))?;
+        let rules = FilterRules::new(&arguments, ctx.id()).map_err(|wrong| sentence(&wrong))?;
         Ok(Self {
             rules: Arc::new(rules),
         })
@@ -311,7 +316,7 @@ impl Processor for Filterer {
             worked.map_err(|failure| Refusal::invalid("condition_failed", failure.to_string()))?;
         if let Some(body) = left {
             let items = count_items(signal, &body);
-            replace(batch, ctx, Edited { body, items })?;
+            replace(batch, ctx, EditedRequest { body, items })?;
         }
         Ok(())
     }
@@ -319,19 +324,19 @@ impl Processor for Filterer {
 
 /// The compiled conditions of a component.
 #[derive(Debug)]
-struct Rules {
+struct FilterRules {
     component: String,
-    filters: Vec<(Signal, Filter)>,
+    filters: Vec<(Signal, ConditionFilter)>,
     failures: RateLimitedLog,
 }
 
-impl Rules {
+impl FilterRules {
     fn new(arguments: &Arguments, component: &str) -> Result<Self, Vec<StatementError>> {
         let mut filters = Vec::new();
         for signal in Signal::ALL {
             let conditions = arguments.conditions(signal)?;
             if !conditions.is_empty() {
-                let filter = Filter::new(signal, arguments.error_mode.into(), conditions);
+                let filter = ConditionFilter::new(signal, arguments.error_mode.into(), conditions);
                 filters.push((signal, filter));
             }
         }
@@ -351,13 +356,13 @@ impl Rules {
         &self,
         signal: Signal,
         body: &[u8],
-        client: &Client,
+        client: &ClientInfo,
     ) -> Result<Option<Vec<u8>>, EvalError> {
         let Some((_, filter)) = self.filters.iter().find(|(of, _)| *of == signal) else {
             return Ok(None);
         };
         let mut note = |text: &str, failure: &EvalError| {
-            note(&self.failures, &self.component, text, failure);
+            report_failures(&self.failures, &self.component, text, failure);
         };
         filter.remove(body, client, &mut note)
     }

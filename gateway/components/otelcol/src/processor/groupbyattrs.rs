@@ -24,14 +24,14 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
 };
 use protos::count_items;
 
 use self::groups::regroup;
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output},
-    edited::{Edited, rewrite},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock},
+    edited::{EditedRequest, rewrite},
 };
 
 /// Arguments of `otelcol.processor.groupbyattrs`.
@@ -44,7 +44,7 @@ pub struct Arguments {
     keys: Vec<String>,
     /// Where to send the processed data.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -59,7 +59,7 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.groupbyattrs` component.
-pub type Component = Processing<AttributeGrouper>;
+pub type Component = ProcessorComponent<AttributeGrouper>;
 
 /// The attribute keys to group by.
 #[derive(Debug)]
@@ -96,7 +96,7 @@ impl Processor for AttributeGrouper {
         rewrite(batch, ctx, |signal, body| {
             let body = regroup(signal, body, &self.keys)?;
             let items = count_items(signal, &body);
-            Some(Edited { body, items })
+            Some(EditedRequest { body, items })
         })
     }
 }

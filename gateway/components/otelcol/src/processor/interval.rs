@@ -35,12 +35,12 @@ use engine::{
     delivery::{Backlog, Intake, body_of},
     graph::{self, ComponentContext, ComponentError},
 };
-use protos::{Latest, Metric, MetricKind, Signal, count_items, edit::edit, split_bytes};
+use protos::{LatestPoints, Metric, MetricKind, Signal, count_items, edit::edit, split_bytes};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
     edited::request,
 };
 
@@ -62,10 +62,10 @@ pub struct Arguments {
     interval: Duration,
     /// Selects metric types to forward immediately.
     #[block(default)]
-    passthrough: Passthrough,
+    passthrough: PassthroughBlock,
     /// Where to send the metrics.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -73,7 +73,7 @@ pub struct Arguments {
 
 /// Selects metric types to forward immediately.
 #[derive(syntax::Arguments, Clone, Copy, Debug, PartialEq)]
-pub struct Passthrough {
+pub struct PassthroughBlock {
     /// Whether to forward gauges immediately.
     #[attr(default = false)]
     gauge: bool,
@@ -92,7 +92,7 @@ impl Arguments {
     }
 }
 
-impl Passthrough {
+impl PassthroughBlock {
     /// Whether a metric is held until the next interval.
     fn is_held(self, metric: Metric<'_>) -> bool {
         // `AggregationTemporality`.
@@ -135,7 +135,7 @@ pub struct Exports {
 /// tenant.
 pub struct Component {
     ctx: ComponentContext,
-    passthrough: Passthrough,
+    passthrough: PassthroughBlock,
     backlog: Backlog,
     shared: Arc<SharedState>,
 }
@@ -153,7 +153,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let outputs: Outputs = arguments.output.outputs(&ctx);
+        let outputs: SignalRouter = arguments.output.outputs(&ctx);
         Ok(Self::new(&arguments, ctx, Arc::new(outputs)))
     }
 
@@ -168,7 +168,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let work = |key, queue| Worker::run(self.shared.clone(), key, queue, stop.clone());
+        let work = |key, queue| IntervalWorker::run(self.shared.clone(), key, queue, stop.clone());
         Ok(self.backlog.run(stop.clone(), work).await?)
     }
 }
@@ -227,17 +227,17 @@ impl Consumer for Component {
 }
 
 /// Collects the latest data points of one tenant.
-struct Worker {
+struct IntervalWorker {
     shared: Arc<SharedState>,
     queue: wal::Queue,
-    latest: Latest,
+    latest: LatestPoints,
     /// The records read so far, each with its number of superseded data points.
     records: Vec<(wal::Position, u64)>,
     /// The first record's context, reduced to the metadata that all records share.
     context: Context,
 }
 
-impl Worker {
+impl IntervalWorker {
     async fn run(
         shared: Arc<SharedState>,
         key: QueueKey,
@@ -251,7 +251,7 @@ impl Worker {
         let mut worker = Self {
             shared,
             queue,
-            latest: Latest::default(),
+            latest: LatestPoints::default(),
             records: Vec::new(),
             context: Context::default(),
         };
@@ -262,7 +262,7 @@ impl Worker {
                 _ = ticks.tick() => worker.forward(&stop).await,
                 entry = reader.next() => {
                     let entry = entry.map_err(|error| error.to_string())?;
-                    worker.take(&key, &entry)?;
+                    worker.process_entry(&key, &entry)?;
                 }
                 () = services.shutdown().flush_due(), if !worker.records.is_empty() => {
                     worker.forward(&stop).await;
@@ -270,14 +270,14 @@ impl Worker {
             }
         }
         while let Some(entry) = reader.try_next().map_err(|error| error.to_string())? {
-            worker.take(&key, &entry)?;
+            worker.process_entry(&key, &entry)?;
         }
         // Data that the output refuses now stays in the WAL.
         worker.forward(&stop).await;
         Ok(())
     }
 
-    fn take(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), String> {
+    fn process_entry(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), String> {
         let (context, body) = body_of(key, &entry.record)?;
         if self.records.is_empty() {
             self.context = context;
@@ -316,7 +316,7 @@ impl Worker {
                 }
             }
         }
-        self.latest = Latest::default();
+        self.latest = LatestPoints::default();
         for (position, superseded) in self.records.drain(..) {
             let dropped = [(SUPERSEDED, superseded)];
             let outcome = match refused {

@@ -48,21 +48,21 @@ use std::{
 use common::meters;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, ComponentError, Health, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Health, Port, Processor, ProcessorComponent},
 };
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    arguments::{AuthType, Exclude, Extract, Filter, PodAssociation},
-    cluster::Cluster,
-    enricher::Enricher,
-    view::Status,
+    arguments::{AuthType, ExcludeBlock, ExtractBlock, FilterBlock, PodAssociation},
+    cluster::ClusterCache,
+    enricher::PodEnricher,
+    view::SyncStatus,
 };
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output},
-    edited::{Edited, replace, request},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock},
+    edited::{EditedRequest, replace, request},
 };
 
 /// How often to evict deleted pods when there are no other events.
@@ -81,10 +81,10 @@ pub struct Arguments {
     passthrough: bool,
     /// Selects the metadata to add.
     #[block(default)]
-    extract: Extract,
+    extract: ExtractBlock,
     /// Restricts which pods are watched.
     #[block(default)]
-    filter: Filter,
+    filter: FilterBlock,
     /// Rules that match a resource to a pod. The first rule whose sources are all present is used.
     /// By default, the `k8s.pod.ip` or `ip` attribute, the client's address and a `host.name` that
     /// is an IP address are tried in this order.
@@ -92,7 +92,7 @@ pub struct Arguments {
     pod_associations: Vec<PodAssociation>,
     /// Pods whose telemetry is not enriched. Defaults to Jaeger's agent and collector.
     #[block(default)]
-    exclude: Exclude,
+    exclude: ExcludeBlock,
     /// Whether to tell clients to retry until the pods have been listed. If `false`, data passes
     /// through without metadata once `wait_for_metadata_timeout` expires.
     #[attr(default = false)]
@@ -108,7 +108,7 @@ pub struct Arguments {
     pod_delete_grace_period: Duration,
     /// Where to send the processed data.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -147,18 +147,18 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.k8sattributes` component.
-pub type Component = Processing<Pods>;
+pub type Component = ProcessorComponent<K8sAttributesProcessor>;
 
 /// Enriches resources with pod metadata.
-pub struct Pods {
+pub struct K8sAttributesProcessor {
     ctx: ComponentContext,
     arguments: Arguments,
-    enricher: Enricher,
-    state: watch::Sender<State>,
+    enricher: PodEnricher,
+    state: watch::Sender<ReadinessState>,
     table_size: Gauge,
 }
 
-impl Processor for Pods {
+impl Processor for K8sAttributesProcessor {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -174,7 +174,7 @@ impl Processor for Pods {
         );
         let table_size = "Number of identifiers, such as IP addresses and UIDs, in the pod table";
         Ok(Self {
-            enricher: Enricher::new(&arguments, misses)?,
+            enricher: PodEnricher::new(&arguments, misses)?,
             state: watch::Sender::default(),
             table_size: meters::gauge(ctx, "otelcol_otelsvc_k8s_pod_table_size", table_size),
             arguments,
@@ -198,7 +198,7 @@ impl Processor for Pods {
         let (items, client) = (batch.items(), batch.context.client);
         let (signal, body) = request(batch)?;
         match self.enricher.enrich(signal, &body, client).await {
-            Some(body) => replace(batch, ctx, Edited { body, items }),
+            Some(body) => replace(batch, ctx, EditedRequest { body, items }),
             None => Ok(()),
         }
     }
@@ -210,7 +210,7 @@ impl Processor for Pods {
     ) -> Result<(), ComponentError> {
         let ended = if self.arguments.passthrough {
             self.keep(None);
-            self.state.send_replace(State::Ready);
+            self.state.send_replace(ReadinessState::Ready);
             stop.cancelled().await;
             Ok(())
         } else {
@@ -220,9 +220,9 @@ impl Processor for Pods {
         };
         self.state.send_replace(match ended {
             // The component is restarted. In the meantime, data passes through without metadata.
-            Err(_) if !self.arguments.wait_for_metadata => State::Ready,
-            Err(_) => State::Waiting,
-            Ok(()) => State::Ended,
+            Err(_) if !self.arguments.wait_for_metadata => ReadinessState::Ready,
+            Err(_) => ReadinessState::Waiting,
+            Ok(()) => ReadinessState::Ended,
         });
         ended
     }
@@ -230,7 +230,7 @@ impl Processor for Pods {
 
 /// Whether the processor can handle data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
+enum ReadinessState {
     /// The initial pod list is pending.
     #[default]
     Waiting,
@@ -240,10 +240,10 @@ enum State {
 }
 
 /// The component's watches, kept across reloads so that the cache stays warm.
-type SharedCluster = Mutex<Option<Arc<Cluster>>>;
+type SharedCluster = Mutex<Option<Arc<ClusterCache>>>;
 
-impl Pods {
-    fn keep(&self, cluster: Option<Arc<Cluster>>) {
+impl K8sAttributesProcessor {
+    fn keep(&self, cluster: Option<Arc<ClusterCache>>) {
         let kept = self.ctx.reload_state::<SharedCluster>();
         *kept.lock().unwrap_or_else(PoisonError::into_inner) = cluster;
     }
@@ -254,7 +254,7 @@ impl Pods {
             .arguments
             .filter
             .watch_scope(self.arguments.auth_type)?;
-        let cluster = Cluster::shared(&watch_scope);
+        let cluster = ClusterCache::shared(&watch_scope);
         let table = self.enricher.table();
         cluster
             .subscribe_table(table, &self.enricher.wanted())
@@ -263,7 +263,7 @@ impl Pods {
         self.keep(Some(cluster.clone()));
         let mut status = cluster.view().status();
         self.wait_for_pods(&mut status).await;
-        self.state.send_replace(State::Ready);
+        self.state.send_replace(ReadinessState::Ready);
         loop {
             let problem = status.borrow_and_update().problem.clone();
             self.ctx.report(match problem {
@@ -278,9 +278,9 @@ impl Pods {
     }
 
     /// Waits for the initial lists, until the timeout or, with `wait_for_metadata`, indefinitely.
-    async fn wait_for_pods(&self, status: &mut watch::Receiver<Status>) {
+    async fn wait_for_pods(&self, status: &mut watch::Receiver<SyncStatus>) {
         let limit = self.arguments.wait_for_metadata_timeout;
-        let is_settled = |status: &Status| status.expected.is_empty();
+        let is_settled = |status: &SyncStatus| status.expected.is_empty();
         let _ = timeout(limit, status.wait_for(is_settled)).await;
         while self.arguments.wait_for_metadata && !status.borrow().has_pods {
             let why = status.borrow_and_update().problem.clone();
@@ -297,10 +297,10 @@ impl Pods {
     /// Waits until the processor can handle data.
     async fn ready(&self) -> Result<(), Refusal> {
         let mut state = self.state.subscribe();
-        let decided = state.wait_for(|state| *state != State::Waiting);
+        let decided = state.wait_for(|state| *state != ReadinessState::Waiting);
         let decided = timeout(self.arguments.wait_for_metadata_timeout, decided).await;
         let goes_on = match decided {
-            Ok(state) => state.is_ok_and(|state| *state == State::Ready),
+            Ok(state) => state.is_ok_and(|state| *state == ReadinessState::Ready),
             Err(_) => !self.arguments.wait_for_metadata,
         };
         if goes_on {

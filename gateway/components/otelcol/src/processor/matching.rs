@@ -155,9 +155,9 @@ const NO_SERVICE: &str = "<nil-service-name>";
 
 /// Selects the items of one signal.
 #[derive(Debug)]
-pub(super) struct Selection {
-    include: Option<Matcher>,
-    exclude: Option<Matcher>,
+pub(super) struct ItemSelection {
+    include: Option<CompiledMatcher>,
+    exclude: Option<CompiledMatcher>,
 }
 
 /// The match state after checking an item's resource or scope.
@@ -169,7 +169,7 @@ pub(super) struct MatchState {
     exclude: bool,
 }
 
-impl Selection {
+impl ItemSelection {
     /// Compiles the selection for one signal.
     ///
     /// # Errors
@@ -181,7 +181,7 @@ impl Selection {
     ) -> Result<Self, ArgumentError> {
         let compile = |name, block: Option<&MatchBlock>| match block {
             None => Ok(None),
-            Some(block) => Matcher::new(signal, block).map_err(|error| {
+            Some(block) => CompiledMatcher::new(signal, block).map_err(|error| {
                 ArgumentError::new(name, format!("cannot be applied to {signal}: {error}"))
             }),
         };
@@ -211,7 +211,11 @@ impl Selection {
             .is_some_and(|open| !open.exclude)
     }
 
-    fn narrow(&self, open: MatchState, matches: impl Fn(&Matcher) -> bool) -> Option<MatchState> {
+    fn narrow(
+        &self,
+        open: MatchState,
+        matches: impl Fn(&CompiledMatcher) -> bool,
+    ) -> Option<MatchState> {
         let include = open.include && self.include.as_ref().is_none_or(&matches);
         include.then(|| MatchState {
             include,
@@ -222,16 +226,16 @@ impl Selection {
 
 /// A match block, compiled for a signal.
 #[derive(Debug)]
-struct Matcher {
+struct CompiledMatcher {
     services: Option<StringMatcher>,
     resources: Vec<AttributeMatcher>,
     libraries: Vec<(StringMatcher, Option<StringMatcher>)>,
-    item: Item,
+    item: ItemConditions,
 }
 
 /// The conditions on the log record, span or metric itself.
 #[derive(Debug)]
-enum Item {
+enum ItemConditions {
     Log {
         bodies: Option<StringMatcher>,
         severity_texts: Option<StringMatcher>,
@@ -246,7 +250,7 @@ enum Item {
     Metric(StringMatcher),
 }
 
-impl Matcher {
+impl CompiledMatcher {
     /// Returns `None` if the block has no conditions for the signal.
     fn new(signal: Signal, block: &MatchBlock) -> Result<Option<Self>, String> {
         block.check_arguments(signal)?;
@@ -269,7 +273,7 @@ impl Matcher {
                 services: None,
                 resources: Vec::new(),
                 libraries: Vec::new(),
-                item: Item::Metric(names),
+                item: ItemConditions::Metric(names),
             }));
         }
         let library = |block: &LibraryBlock| -> Result<_, PatternError> {
@@ -284,13 +288,13 @@ impl Matcher {
         };
         let attributes = wanted(&block.attributes)?;
         let item = match signal {
-            Signal::Logs => Item::Log {
+            Signal::Logs => ItemConditions::Log {
                 bodies: texts(&block.log_bodies)?,
                 severity_texts: texts(&block.log_severity_texts)?,
                 severity: block.log_severity.clone(),
                 attributes,
             },
-            _ => Item::Span {
+            _ => ItemConditions::Span {
                 names: texts(&block.span_names)?,
                 kinds: texts(&block.span_kinds)?,
                 attributes,
@@ -329,7 +333,7 @@ impl Matcher {
     }
 }
 
-impl Item {
+impl ItemConditions {
     fn matches(&self, entry: &[u8]) -> bool {
         let is = |texts: &Option<StringMatcher>, text: &str| {
             texts.as_ref().is_none_or(|texts| texts.matches(text))

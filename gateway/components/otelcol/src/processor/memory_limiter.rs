@@ -31,7 +31,7 @@ use engine::{
 };
 use syntax::ByteSize;
 
-use super::super::{ConsumerHandle, DebugMetrics, Output, output::Outputs};
+use super::super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
 
 /// The Collector rounds memory limits down to this unit.
 const MEBIBYTE: u64 = 1 << 20;
@@ -71,7 +71,7 @@ pub struct Arguments {
     spike_limit_percentage: u32,
     /// Where to send the data.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -186,7 +186,7 @@ pub struct Exports {
 pub struct Component {
     ctx: ComponentContext,
     arguments: Arguments,
-    outputs: Outputs,
+    outputs: SignalRouter,
 }
 
 impl graph::Component for Component {
@@ -267,7 +267,7 @@ mod tests {
             min_gc_interval_when_soft_limited: Duration::from_secs(10),
             spike_limit: ByteSize(spike),
             spike_limit_percentage: percentages.1,
-            output: Output::default(),
+            output: OutputBlock::default(),
             debug_metrics: None,
         }
     }

@@ -29,12 +29,12 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
     relabel::search,
 };
-use protos::{Begin, Metric, Resource, Scope, Starts, resources};
+use protos::{Metric, Resource, Scope, StartTimePolicy, StartTimes, resources};
 use regex::Regex;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
     series::{TenantStates, convert, forward, lock},
 };
 
@@ -47,8 +47,8 @@ pub struct Arguments {
     /// point. `subtract_initial_point` does too, but drops that point and subtracts its value from
     /// later ones. `start_time_metric` uses `process_start_time_seconds` from the same request, or
     /// else Corten's start time.
-    #[attr(default = Strategy::TrueResetPoint)]
-    strategy: Strategy,
+    #[attr(default = StartTimeStrategy::TrueResetPoint)]
+    strategy: StartTimeStrategy,
     /// How long a series is tracked after its last data point.
     #[attr(default = "10m")]
     gc_interval: Duration,
@@ -57,7 +57,7 @@ pub struct Arguments {
     start_time_metric_regex: String,
     /// Where to send the metrics.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -65,7 +65,7 @@ pub struct Arguments {
 
 /// How the start time of a series is determined.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Strategy {
+pub enum StartTimeStrategy {
     /// From its first data point.
     #[keyword("true_reset_point")]
     TrueResetPoint,
@@ -101,10 +101,10 @@ pub struct Exports {
 pub struct Component {
     ctx: ComponentContext,
     gc_interval: Duration,
-    strategy: Strategy,
+    strategy: StartTimeStrategy,
     /// Matches the name of the start time metric.
     name: Arc<Regex>,
-    tenants: Arc<TenantStates<Starts>>,
+    tenants: Arc<TenantStates<StartTimes>>,
     output: Arc<dyn Consumer>,
 }
 
@@ -116,7 +116,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let outputs: Outputs = arguments.output.outputs(&ctx);
+        let outputs: SignalRouter = arguments.output.outputs(&ctx);
         Ok(Self::new(&arguments, ctx, Arc::new(outputs))?)
     }
 
@@ -169,9 +169,11 @@ impl Component {
         // No rollback is needed if the request is refused: a retry gets the same start times.
         let converted = convert(&self.ctx, &batch, move |body| {
             let begin = match strategy {
-                Strategy::TrueResetPoint => Begin::AtFirst,
-                Strategy::SubtractInitialPoint => Begin::BehindFirst,
-                Strategy::StartTimeMetric => Begin::At(stated(&body, &name).unwrap_or(*BEGUN)),
+                StartTimeStrategy::TrueResetPoint => StartTimePolicy::AtFirst,
+                StartTimeStrategy::SubtractInitialPoint => StartTimePolicy::BehindFirst,
+                StartTimeStrategy::StartTimeMetric => {
+                    StartTimePolicy::At(stated(&body, &name).unwrap_or(*BEGUN))
+                }
             };
             lock(&starts).convert(&body, begin, clock::nanoseconds())
         });

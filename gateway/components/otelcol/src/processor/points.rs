@@ -23,12 +23,12 @@ pub(super) const DELTA: i32 = 1;
 
 /// Records one line per request.
 #[derive(Default)]
-pub(super) struct Output {
+pub(super) struct RecordingOutput {
     pub(super) is_full: AtomicBool,
     pub(super) taken: Mutex<Vec<String>>,
 }
 
-impl Consumer for Output {
+impl Consumer for RecordingOutput {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             if self.is_full.load(Ordering::Relaxed) {

@@ -29,7 +29,7 @@ use std::{borrow::Cow, sync::Arc};
 use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
 };
 use protos::{
     AttributeValue, LogRecord, Signal, Span,
@@ -38,12 +38,12 @@ use protos::{
 };
 
 use self::{
-    threshold::{DIGITS, PROBABILITY_MIN, Randomness, Threshold},
+    threshold::{DIGITS, PROBABILITY_MIN, Randomness, RejectionThreshold},
     tracestate::TraceState,
 };
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output},
-    edited::{Edited, rewrite},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock},
+    edited::{EditedRequest, rewrite},
 };
 
 /// The attributes that hold a log record's sampling state.
@@ -80,8 +80,8 @@ pub struct Arguments {
     /// trace's randomness, like OpenTelemetry SDK samplers: `proportional` keeps the percentage of
     /// the incoming items, and `equalizing` the percentage of the original, unsampled items. The
     /// default matches Alloy's behavior rather than its documentation.
-    #[attr(default = Mode::HashSeed)]
-    mode: Mode,
+    #[attr(default = SamplerMode::HashSeed)]
+    mode: SamplerMode,
     /// Percentage of items to keep. 100 or more keeps everything.
     #[attr(default = 0.0)]
     sampling_percentage: f32,
@@ -94,7 +94,7 @@ pub struct Arguments {
     sampling_priority: String,
     /// Where to send spans and log records. Metrics cannot be sampled and are refused.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -113,7 +113,7 @@ pub enum AttributeSource {
 
 /// A sampling mode.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub enum SamplerMode {
     /// Hashes the trace ID with a seed.
     #[keyword("hash_seed", "")]
     HashSeed,
@@ -158,9 +158,9 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.probabilistic_sampler` component.
-pub type Component = Processing<Sampler>;
+pub type Component = ProcessorComponent<ProbabilisticSampler>;
 
-impl Processor for Sampler {
+impl Processor for ProbabilisticSampler {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -193,7 +193,7 @@ impl Processor for Sampler {
         rewrite(batch, ctx, |signal, body| {
             let body = self.edit(signal, body, &mut dropped)?;
             let items = items.saturating_sub(dropped.iter().sum());
-            Some(Edited { body, items })
+            Some(EditedRequest { body, items })
         })?;
         let tenant = &batch.context.tenant;
         for (reason, name) in DropReason::ALL {
@@ -227,8 +227,8 @@ type Dropped = [u64; DropReason::ALL.len()];
 
 /// The compiled sampling settings.
 #[derive(Debug)]
-pub struct Sampler {
-    method: Method,
+pub struct ProbabilisticSampler {
+    method: SamplingMethod,
     fail_closed: bool,
     precision: u32,
     /// Whether log records are sampled by trace ID.
@@ -238,56 +238,60 @@ pub struct Sampler {
 }
 
 #[derive(Debug)]
-enum Method {
+enum SamplingMethod {
     Never,
-    Hash { seed: u32, threshold: Threshold },
-    Equalizing(Threshold),
+    Hash {
+        seed: u32,
+        threshold: RejectionThreshold,
+    },
+    Equalizing(RejectionThreshold),
     Proportional(f64),
 }
 
 /// The sampling state that an item carries from earlier samplers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct SamplingState {
-    threshold: Option<Threshold>,
+    threshold: Option<RejectionThreshold>,
     randomness: Option<Randomness>,
 }
 
 /// The sampling inputs of an item.
 #[derive(Default)]
-struct Item<'a> {
+struct SamplingInput<'a> {
     /// `None` if it is invalid.
     state_before: Option<SamplingState>,
     trace_id: Option<&'a [u8; 16]>,
     /// The value to hash if there is no trace ID.
     attribute: Option<Cow<'a, [u8]>>,
     /// The threshold from its priority attribute.
-    priority_threshold: Option<Threshold>,
+    priority_threshold: Option<RejectionThreshold>,
 }
 
 /// The decision for an item: keep it with a new sampling state, keep it unchanged, or drop it.
 type Decision = Result<Option<SamplingState>, DropReason>;
 
-impl Sampler {
+impl ProbabilisticSampler {
     fn of(arguments: &Arguments) -> Self {
         // Percentages above 100 keep everything.
         let percentage = arguments.sampling_percentage.min(100.0);
         let share = f64::from(percentage) / 100.0;
         let method = match arguments.mode {
-            _ if percentage == 0.0 => Method::Never,
-            Mode::Equalizing => {
-                let threshold = Threshold::of_probability(share, arguments.sampling_precision);
-                threshold.map_or(Method::Never, Method::Equalizing)
+            _ if percentage == 0.0 => SamplingMethod::Never,
+            SamplerMode::Equalizing => {
+                let threshold =
+                    RejectionThreshold::of_probability(share, arguments.sampling_precision);
+                threshold.map_or(SamplingMethod::Never, SamplingMethod::Equalizing)
             }
-            Mode::Proportional => Method::Proportional(share),
-            Mode::HashSeed => {
+            SamplerMode::Proportional => SamplingMethod::Proportional(share),
+            SamplerMode::HashSeed => {
                 const BUCKETS: u16 = 1 << 14;
                 // Use single precision and truncate, to match the Collector.
                 let kept = (percentage * (f32::from(BUCKETS) / 100.0)) as u64;
                 match kept {
-                    0 => Method::Never,
-                    kept => Method::Hash {
+                    0 => SamplingMethod::Never,
+                    kept => SamplingMethod::Hash {
                         seed: arguments.hash_seed,
-                        threshold: Threshold::of_14_bits(u64::from(BUCKETS) - kept),
+                        threshold: RejectionThreshold::of_14_bits(u64::from(BUCKETS) - kept),
                     },
                 }
             }
@@ -317,7 +321,7 @@ impl Sampler {
     fn span(&self, message: &mut Message<'_, '_>, dropped: &mut Dropped) {
         let span = Span::new(message.bytes());
         let mut state = TraceState::parse(span.trace_state());
-        let item = Item {
+        let item = SamplingInput {
             state_before: state.as_ref().map(|state| SamplingState {
                 threshold: state.threshold,
                 randomness: state.randomness,
@@ -350,7 +354,7 @@ impl Sampler {
         let record = LogRecord::new(message.bytes());
         let attribute = |key: &str| record.attributes().get(key);
         let state_before = state_before(attribute(THRESHOLD), attribute(RANDOMNESS));
-        let item = Item {
+        let item = SamplingInput {
             state_before,
             trace_id: trace_id(record.trace_id()).filter(|_| self.by_trace || !self.hashes()),
             attribute: match &*self.from_attribute {
@@ -380,12 +384,12 @@ impl Sampler {
     }
 
     fn hashes(&self) -> bool {
-        matches!(self.method, Method::Hash { .. })
+        matches!(self.method, SamplingMethod::Hash { .. })
     }
 
     /// Decides with the same steps as the Collector's sampler. A span records the randomness used
     /// even if it had none.
-    fn decide(&self, item: &Item<'_>, is_span: bool) -> Decision {
+    fn decide(&self, item: &SamplingInput<'_>, is_span: bool) -> Decision {
         let (mut state_before, randomness) = self.randomness(item, is_span);
         let mut is_decidable = randomness.is_some() && item.state_before.is_some();
         if self.hashes() {
@@ -405,8 +409,8 @@ impl Sampler {
         }
         let threshold = match (is_decidable, self.fail_closed) {
             (true, _) => self.threshold(state_before.unwrap_or_default()),
-            (false, true) => Threshold::NEVER,
-            (false, false) => Threshold::ALWAYS,
+            (false, true) => RejectionThreshold::NEVER,
+            (false, false) => RejectionThreshold::ALWAYS,
         };
         let threshold = item.priority_threshold.unwrap_or(threshold);
         if !threshold.keeps(number) {
@@ -426,18 +430,18 @@ impl Sampler {
     /// Returns the sampling state to update, if any, and the item's randomness.
     fn randomness(
         &self,
-        item: &Item<'_>,
+        item: &SamplingInput<'_>,
         is_span: bool,
     ) -> (Option<SamplingState>, Option<Randomness>) {
         let state_before = item.state_before;
         let seed = match self.method {
-            Method::Never => return (state_before, Some(Randomness::KEPT)),
-            Method::Equalizing(_) | Method::Proportional(_) => {
+            SamplingMethod::Never => return (state_before, Some(Randomness::KEPT)),
+            SamplingMethod::Equalizing(_) | SamplingMethod::Proportional(_) => {
                 let stated = state_before.and_then(|state_before| state_before.randomness);
                 let of_trace = || state_before.and(item.trace_id).map(Randomness::of_trace);
                 return (state_before, stated.or_else(of_trace));
             }
-            Method::Hash { seed, .. } => seed,
+            SamplingMethod::Hash { seed, .. } => seed,
         };
         let trace_id = item.trace_id.map(|id| &id[..]);
         let hashed = trace_id.or(item.attribute.as_deref());
@@ -453,29 +457,31 @@ impl Sampler {
     }
 
     /// Returns the threshold for an item with the given sampling state.
-    fn threshold(&self, state_before: SamplingState) -> Threshold {
+    fn threshold(&self, state_before: SamplingState) -> RejectionThreshold {
         match self.method {
-            Method::Never => Threshold::NEVER,
-            Method::Hash { threshold, .. } => threshold,
-            Method::Equalizing(threshold) => state_before
+            SamplingMethod::Never => RejectionThreshold::NEVER,
+            SamplingMethod::Hash { threshold, .. } => threshold,
+            SamplingMethod::Equalizing(threshold) => state_before
                 .threshold
                 .map_or(threshold, |p| p.max(threshold)),
-            Method::Proportional(share) => {
-                let before = state_before.threshold.map_or(1.0, Threshold::probability);
-                let threshold = Threshold::of_probability(before * share, self.precision);
-                threshold.unwrap_or(Threshold::NEVER)
+            SamplingMethod::Proportional(share) => {
+                let before = state_before
+                    .threshold
+                    .map_or(1.0, RejectionThreshold::probability);
+                let threshold = RejectionThreshold::of_probability(before * share, self.precision);
+                threshold.unwrap_or(RejectionThreshold::NEVER)
             }
         }
     }
 
     /// Converts a log record's priority percentage to a threshold.
-    fn share(&self, value: &AttributeValue<'_>) -> Option<Threshold> {
+    fn share(&self, value: &AttributeValue<'_>) -> Option<RejectionThreshold> {
         let percentage = match value {
             AttributeValue::Int(value) => *value as f64,
             AttributeValue::Double(value) => *value,
             _ => return None,
         };
-        Threshold::of_probability(percentage / 100.0, self.precision)
+        RejectionThreshold::of_probability(percentage / 100.0, self.precision)
     }
 }
 
@@ -486,7 +492,7 @@ fn trace_id(bytes: &[u8]) -> Option<&[u8; 16]> {
 }
 
 /// Interprets a span's `sampling.priority`. Some senders encode it as a string.
-fn priority_threshold(value: &AttributeValue<'_>) -> Option<Threshold> {
+fn priority_threshold(value: &AttributeValue<'_>) -> Option<RejectionThreshold> {
     let number = match value {
         AttributeValue::Int(value) => *value as f64,
         AttributeValue::Double(value) => *value,
@@ -494,8 +500,8 @@ fn priority_threshold(value: &AttributeValue<'_>) -> Option<Threshold> {
         _ => return None,
     };
     match number {
-        0.0 => Some(Threshold::NEVER),
-        number if number > 0.0 => Some(Threshold::ALWAYS),
+        0.0 => Some(RejectionThreshold::NEVER),
+        number if number > 0.0 => Some(RejectionThreshold::ALWAYS),
         _ => None,
     }
 }
@@ -509,7 +515,7 @@ fn state_before(
         Some(AttributeValue::Text(text)) if !text.is_empty() => Some(text.to_owned()),
         _ => None,
     };
-    let threshold = text(threshold).map(|text| Threshold::parse(&text));
+    let threshold = text(threshold).map(|text| RejectionThreshold::parse(&text));
     let randomness = text(randomness).map(|text| Randomness::parse(&text));
     match (threshold, randomness) {
         (Some(None), _) | (_, Some(None)) => None,

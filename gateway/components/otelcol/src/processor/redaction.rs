@@ -46,18 +46,18 @@ use std::sync::Arc;
 use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal, offload},
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
 };
 use syntax::Secret;
 
 use self::{
-    rules::Rules,
+    rules::RedactionRules,
     sanitizers::{DbSanitizer, UrlSanitizer},
-    summary::Summary,
+    summary::SummaryLevel,
 };
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output},
-    edited::{Edited, replace, request},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock},
+    edited::{EditedRequest, replace, request},
 };
 
 /// Arguments of `otelcol.processor.redaction`. They apply to the attributes of resources, scopes,
@@ -98,8 +98,8 @@ pub struct Arguments {
     #[attr(default = false)]
     redact_all_types: bool,
     /// Level of detail of the attributes that summarize the redaction.
-    #[attr(default = Summary::None)]
-    summary: Summary,
+    #[attr(default = SummaryLevel::None)]
+    summary: SummaryLevel,
     /// Configures URL sanitization, which is off by default.
     #[block]
     url_sanitizer: Option<UrlSanitizer>,
@@ -108,7 +108,7 @@ pub struct Arguments {
     db_sanitizer: Option<DbSanitizer>,
     /// Where to send the processed data.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -116,7 +116,7 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        Rules::new(self).map(drop)
+        RedactionRules::new(self).map(drop)
     }
 }
 
@@ -129,15 +129,15 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.redaction` component.
-pub type Component = Processing<Redactor>;
+pub type Component = ProcessorComponent<RedactionProcessor>;
 
 /// Holds the rules in an `Arc`, because large requests are redacted on a blocking thread.
 #[derive(Debug)]
-pub struct Redactor {
-    rules: Arc<Rules>,
+pub struct RedactionProcessor {
+    rules: Arc<RedactionRules>,
 }
 
-impl Processor for Redactor {
+impl Processor for RedactionProcessor {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -146,7 +146,7 @@ impl Processor for Redactor {
     }
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
-        let rules = Rules::new(&arguments)?;
+        let rules = RedactionRules::new(&arguments)?;
         Ok(Self {
             rules: Arc::new(rules),
         })
@@ -173,7 +173,7 @@ impl Processor for Redactor {
         })?;
         if let Some(body) = edited {
             let items = batch.items();
-            replace(batch, ctx, Edited { body, items })?;
+            replace(batch, ctx, EditedRequest { body, items })?;
         }
         Ok(())
     }

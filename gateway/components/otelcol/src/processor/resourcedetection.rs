@@ -26,7 +26,7 @@ mod aws;
 mod blocks;
 mod clouds;
 mod detect;
-mod found;
+mod detected;
 mod gcp;
 mod host_env;
 mod kubernetes;
@@ -39,16 +39,16 @@ use std::{sync::Arc, time::Duration};
 use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, ComponentError, Health, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Health, Port, Processor, ProcessorComponent},
 };
 use protos::{Resource, Signal, edit::edit};
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
-use self::{blocks::Blocks, found::DetectedAttributes, host_env::HostEnvironment};
+use self::{blocks::DetectorBlocks, detected::DetectedAttributes, host_env::HostEnvironment};
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output},
-    edited::{Edited, rewrite},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock},
+    edited::{EditedRequest, rewrite},
 };
 
 /// The schema URL of the semantic conventions in use.
@@ -63,7 +63,7 @@ const SCHEMA_URL: u32 = 3;
 pub struct Arguments {
     /// Detectors to run. If several detect the same attribute, the first one wins.
     #[attr(default = ["env"])]
-    detectors: Vec<Detector>,
+    detectors: Vec<ResourceDetector>,
     /// Whether an unreachable metadata service is an error. If `false`, the detector adds nothing.
     #[attr(default = false)]
     fail_on_missing_metadata: bool,
@@ -74,10 +74,10 @@ pub struct Arguments {
     #[attr(default = "5s")]
     timeout: Duration,
     #[squash]
-    blocks: Blocks,
+    blocks: DetectorBlocks,
     /// Where to send the processed data.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -85,7 +85,7 @@ pub struct Arguments {
 
 /// A resource detector.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Detector {
+pub enum ResourceDetector {
     /// Akamai's metadata service.
     Akamai,
     /// Azure's metadata service, on AKS.
@@ -154,7 +154,7 @@ impl Arguments {
         let why = "contains openshift, which detects nothing because the OpenShift API is not \
              supported; set the attributes in OTEL_RESOURCE_ATTRIBUTES and use the env \
              detector";
-        let is_asked = self.detectors.contains(&Detector::Openshift);
+        let is_asked = self.detectors.contains(&ResourceDetector::Openshift);
         is_asked.then_some(("detectors", why))
     }
 }
@@ -168,17 +168,17 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.resourcedetection` component.
-pub type Component = Processing<Detection>;
+pub type Component = ProcessorComponent<ResourceDetection>;
 
 /// Runs the detectors and holds their result.
-pub struct Detection {
+pub struct ResourceDetection {
     arguments: Arguments,
     host_env: HostEnvironment,
     /// The detected attributes. `None` if the component stopped first.
     found: SetOnce<Option<DetectedAttributes>>,
 }
 
-impl Processor for Detection {
+impl Processor for ResourceDetection {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -213,7 +213,7 @@ impl Processor for Detection {
         let items = batch.items();
         rewrite(batch, ctx, |signal, body| {
             let body = found.add_to(signal, body, self.arguments.r#override)?;
-            Some(Edited { body, items })
+            Some(EditedRequest { body, items })
         })
     }
 

@@ -20,7 +20,7 @@ use protos::{Converted, ExpiringState, Signal, UndoableState, count_items};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::edited::{Edited, replace, request};
+use super::edited::{EditedRequest, replace, request};
 
 /// Maximum interval between sweeps for idle series.
 const SWEEP: Duration = Duration::from_secs(60);
@@ -128,7 +128,7 @@ pub(super) async fn forward(
 ) -> Result<Staged, Refusal> {
     if let Some(body) = converted.body {
         let items = count_items(Signal::Metrics, &body);
-        replace(&mut batch, ctx, Edited { body, items })?;
+        replace(&mut batch, ctx, EditedRequest { body, items })?;
     }
     let tenant = batch.context.tenant.clone();
     let mut staged = match batch.items() {

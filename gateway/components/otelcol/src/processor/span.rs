@@ -24,7 +24,7 @@ use std::{borrow::Cow, sync::Arc};
 use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
     relabel::search,
 };
 use protos::{
@@ -35,9 +35,9 @@ use protos::{
 use regex::Regex;
 
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output},
-    edited::{Edited, rewrite},
-    matching::{MatchBlock, Selection},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock},
+    edited::{EditedRequest, rewrite},
+    matching::{ItemSelection, MatchBlock},
 };
 
 /// The field numbers of a span's name and status.
@@ -62,7 +62,7 @@ pub struct Arguments {
     status: Option<StatusBlock>,
     /// Where to send the spans. Logs and metrics are refused.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -103,7 +103,7 @@ pub struct ToAttributes {
 pub struct StatusBlock {
     /// Status code: `Ok`, `Error` or `Unset`.
     #[attr]
-    code: Code,
+    code: SpanStatusCode,
     /// Status description. Allowed only with the code `Error`.
     #[attr(default)]
     description: String,
@@ -111,7 +111,7 @@ pub struct StatusBlock {
 
 /// A span status code.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Code {
+pub enum SpanStatusCode {
     /// No status.
     #[keyword("Unset")]
     Unset,
@@ -139,7 +139,7 @@ impl ToAttributes {
 
 impl StatusBlock {
     fn check(&self) -> Result<(), ArgumentError> {
-        if self.code != Code::Error && !self.description.is_empty() {
+        if self.code != SpanStatusCode::Error && !self.description.is_empty() {
             Err(ArgumentError::new(
                 "description",
                 "is allowed only with the code Error",
@@ -154,7 +154,7 @@ impl StatusBlock {
         if !self.description.is_empty() {
             write::bytes(&mut status, 2, self.description.as_bytes());
         }
-        if self.code != Code::Unset {
+        if self.code != SpanStatusCode::Unset {
             write::varint(&mut status, 3, self.code as u64);
         }
         status
@@ -178,8 +178,8 @@ impl Arguments {
         self.selection().map(drop)
     }
 
-    fn selection(&self) -> Result<Selection, ArgumentError> {
-        Selection::new(Signal::Traces, self.include.as_ref(), self.exclude.as_ref())
+    fn selection(&self) -> Result<ItemSelection, ArgumentError> {
+        ItemSelection::new(Signal::Traces, self.include.as_ref(), self.exclude.as_ref())
     }
 }
 
@@ -192,9 +192,9 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.span` component.
-pub type Component = Processing<Editor>;
+pub type Component = ProcessorComponent<SpanEditor>;
 
-impl Processor for Editor {
+impl Processor for SpanEditor {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -226,15 +226,15 @@ impl Processor for Editor {
         let items = batch.items();
         rewrite(batch, ctx, |_, body| {
             let body = self.edit(body)?;
-            Some(Edited { body, items })
+            Some(EditedRequest { body, items })
         })
     }
 }
 
 /// The compiled span modifications.
 #[derive(Debug)]
-pub struct Editor {
-    selection: Selection,
+pub struct SpanEditor {
+    selection: ItemSelection,
     from_attributes: Vec<String>,
     separator: String,
     rules: Vec<Regex>,
@@ -243,7 +243,7 @@ pub struct Editor {
     status: Option<Vec<u8>>,
 }
 
-impl Editor {
+impl SpanEditor {
     fn compile(arguments: Arguments) -> Result<Self, ComponentError> {
         let selection = arguments.selection()?;
         let name = arguments.name.unwrap_or_default();
@@ -373,7 +373,7 @@ mod tests {
 
     /// Returns the span after processing.
     fn changed(text: &str, span: &Value) -> Value {
-        let editor = Editor::compile(arguments(text).unwrap()).unwrap();
+        let editor = SpanEditor::compile(arguments(text).unwrap()).unwrap();
         let request = json!({"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]});
         let request = request.to_string();
         let body = json::to_protobuf(Signal::Traces, request.as_bytes(), &Budget::default());

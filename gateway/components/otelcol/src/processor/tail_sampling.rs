@@ -31,7 +31,7 @@
 mod arguments;
 mod conditions;
 mod journal;
-mod meters;
+mod metrics;
 mod policies;
 mod recent;
 mod traces;
@@ -57,14 +57,14 @@ use protos::Signal;
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    conditions::Conditions,
-    meters::SamplingMetrics,
-    policies::Policies,
-    traces::Rules,
-    worker::{SharedState, Worker},
+    conditions::PolicyConditions,
+    metrics::SamplingMetrics,
+    policies::SamplingPolicies,
+    traces::DecisionSettings,
+    worker::{SamplingWorker, SharedState},
 };
 use super::super::{
-    ConsumerHandle, DebugMetrics, Output,
+    ConsumerHandle, DebugMetrics, OutputBlock,
     sharing::{Key, Keys, Sharing},
 };
 
@@ -110,13 +110,13 @@ pub struct Arguments {
     decision_cache: BTreeMap<String, u64>,
     /// A sampling policy.
     #[block(name = "policy", min = 1)]
-    policies: Vec<arguments::Policy>,
+    policies: Vec<arguments::PolicyBlock>,
     /// Routes spans to the cluster node that owns their trace. This block is specific to Corten.
     #[block]
-    clustering: Option<Clustering>,
+    clustering: Option<ClusteringBlock>,
     /// Where to send the spans of sampled traces.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -124,7 +124,7 @@ pub struct Arguments {
 
 /// Configures sharding of traces in a cluster.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Clustering {
+pub struct ClusteringBlock {
     /// Whether to shard traces by trace ID. Without a cluster, all traces are decided locally.
     #[attr]
     enabled: bool,
@@ -162,8 +162,8 @@ impl Arguments {
         usize::try_from(size.unwrap_or(self.num_traces)).unwrap_or(usize::MAX)
     }
 
-    fn policies(&self) -> Result<(Conditions, Policies), String> {
-        let (mut conditions, mut names) = (Conditions::new(), HashSet::new());
+    fn policies(&self) -> Result<(PolicyConditions, SamplingPolicies), String> {
+        let (mut conditions, mut names) = (PolicyConditions::new(), HashSet::new());
         let mut policies = Vec::new();
         for policy in &self.policies {
             let name = policy.name();
@@ -177,13 +177,13 @@ impl Arguments {
         }
         Ok((
             conditions,
-            Policies::new(policies, self.sample_on_first_match),
+            SamplingPolicies::new(policies, self.sample_on_first_match),
         ))
     }
 
-    fn rules(&self, conditions: Conditions) -> Rules {
+    fn rules(&self, conditions: PolicyConditions) -> DecisionSettings {
         let wait_after_root = self.decision_wait_after_root_received;
-        Rules {
+        DecisionSettings {
             conditions,
             wait: self.decision_wait,
             wait_after_root: Some(wait_after_root).filter(|wait| !wait.is_zero()),
@@ -244,7 +244,12 @@ impl graph::Component for Component {
         let _open = door.map(|door| tier.register_handler(self.ctx.id(), door));
         let work = |key, queue| {
             let (common, stop) = (self.common.clone(), stop.clone());
-            async move { Worker::new(common, key, queue, stop).await?.run().await }
+            async move {
+                SamplingWorker::new(common, key, queue, stop)
+                    .await?
+                    .run()
+                    .await
+            }
         };
         Ok(self.backlog.run(stop.clone(), work).await?)
     }

@@ -28,22 +28,22 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal, offload},
-    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
 };
-use ottl::{Client, EvalError, Level, StatementError, Statements};
+use ottl::{ClientInfo, ContextLevel, EvalError, StatementError, StatementSequence};
 use protos::{Signal, count_items};
 use syntax::decode::Invalid;
 
 use super::{
     super::{
-        ConsumerHandle, DebugMetrics, Output,
-        failures::RateLimitedLog,
+        ConsumerHandle, DebugMetrics, OutputBlock,
+        rate_limited_log::RateLimitedLog,
         statements::{
-            ErrorMode, LOGS, METRICS, StatementContext, TRACES, client, explain, note, pattern,
-            sentence,
+            ErrorMode, LOGS, METRICS, StatementContext, TRACES, client, explain, pattern,
+            report_failures, sentence,
         },
     },
-    edited::{Edited, replace, request},
+    edited::{EditedRequest, replace, request},
 };
 
 /// Arguments of `otelcol.processor.transform`. Blocks run in order, with the `statements` block
@@ -68,7 +68,7 @@ pub struct Arguments {
     statements: Option<PlainStatements>,
     /// Where to send the processed data.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -119,10 +119,10 @@ impl<const SIGNAL: usize> StatementBlock<SIGNAL> {
         compiled.map_err(|wrong| explain(&wrong, &lists))
     }
 
-    fn compile(&self, mode: ErrorMode) -> Result<Statements, Vec<StatementError>> {
-        Statements::new(
+    fn compile(&self, mode: ErrorMode) -> Result<StatementSequence, Vec<StatementError>> {
+        StatementSequence::new(
             Signal::ALL[SIGNAL],
-            self.context.map(Level::from),
+            self.context.map(ContextLevel::from),
             &self.statements,
             &self.conditions,
             self.error_mode.unwrap_or(mode).into(),
@@ -153,12 +153,12 @@ fn compile_plain(
     signal: Signal,
     statements: &[String],
     mode: ErrorMode,
-) -> Result<Option<Statements>, Vec<StatementError>> {
+) -> Result<Option<StatementSequence>, Vec<StatementError>> {
     if statements.is_empty() {
         return Ok(None);
     }
     let none: &[String] = &[];
-    Statements::new(signal, None, statements, none, mode.into(), pattern).map(Some)
+    StatementSequence::new(signal, None, statements, none, mode.into(), pattern).map(Some)
 }
 
 /// Exported fields.
@@ -170,7 +170,7 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.transform` component.
-pub type Component = Processing<TransformProcessor>;
+pub type Component = ProcessorComponent<TransformProcessor>;
 
 /// Holds the program in an `Arc`, because large requests are transformed on a blocking thread.
 #[derive(Debug)]
@@ -223,7 +223,7 @@ impl Processor for TransformProcessor {
             worked.map_err(|failure| Refusal::invalid("statement_failed", failure.to_string()))?;
         if let Some(body) = changed {
             let items = count_items(signal, &body);
-            replace(batch, ctx, Edited { body, items })?;
+            replace(batch, ctx, EditedRequest { body, items })?;
         }
         Ok(())
     }
@@ -233,7 +233,7 @@ impl Processor for TransformProcessor {
 #[derive(Debug)]
 struct TransformProgram {
     component: String,
-    groups: Vec<(Signal, Statements)>,
+    groups: Vec<(Signal, StatementSequence)>,
     failures: RateLimitedLog,
 }
 
@@ -262,7 +262,7 @@ impl TransformProgram {
         })
     }
 
-    fn of(&self, signal: Signal) -> impl Iterator<Item = &Statements> {
+    fn of(&self, signal: Signal) -> impl Iterator<Item = &StatementSequence> {
         let groups = self.groups.iter().filter(move |(of, _)| *of == signal);
         groups.map(|(_, statements)| statements)
     }
@@ -272,13 +272,13 @@ impl TransformProgram {
         &self,
         signal: Signal,
         body: &[u8],
-        client: &Client,
+        client: &ClientInfo,
     ) -> Result<Option<Vec<u8>>, EvalError> {
         let mut changed: Option<Vec<u8>> = None;
         for statements in self.of(signal) {
             let body = changed.as_deref().unwrap_or(body);
             let mut note = |text: &str, failure: &EvalError| {
-                note(&self.failures, &self.component, text, failure);
+                report_failures(&self.failures, &self.component, text, failure);
             };
             if let Some(body) = statements.apply(body, client, &mut note)? {
                 changed = Some(body);

@@ -11,12 +11,12 @@ use engine::{
     },
     delivery::{Accepted, Intake, in_own_buffer},
     graph::ComponentContext,
-    net::share::Share,
+    net::reservation::RequestReservation,
 };
 use protos::{Budget, FormatError, Signal, Translated, json};
 
-use super::identity::Sender;
-use crate::{Output, output::Outputs, sharing::Sharing};
+use super::identity::ClientIdentity;
+use crate::{OutputBlock, output::SignalRouter, sharing::Sharing};
 
 /// The ledger reason for items that no backend would accept.
 pub(super) const INVALID: &str = "invalid";
@@ -26,21 +26,21 @@ type Rejected = Option<(u64, String)>;
 
 /// The request processing that all OTLP-producing receivers share.
 #[derive(Debug)]
-pub(super) struct Admission {
+pub(super) struct RequestAdmission {
     pub(super) intake: Intake,
     /// Routes data to other cluster nodes, if clustering is enabled.
     pub(super) sharing: Option<Sharing>,
-    pub(super) outputs: Outputs,
+    pub(super) outputs: SignalRouter,
     pub(super) memory: MemoryBudget,
 }
 
-/// Translates a body in another format to OTLP, within a budget. See [`Share::translate`].
+/// Translates a body in another format to OTLP, within a budget. See [`RequestReservation::translate`].
 pub(super) type Translate =
     Arc<dyn Fn(&[u8], &Budget) -> Result<Translated, FormatError> + Send + Sync>;
 
 /// The format of a request body.
 #[derive(Clone)]
-pub(super) enum Form {
+pub(super) enum BodyFormat {
     /// OTLP in protobuf.
     Protobuf,
     /// OTLP in JSON.
@@ -49,7 +49,7 @@ pub(super) enum Form {
     Other(Translate),
 }
 
-impl Form {
+impl BodyFormat {
     /// A format whose translator converts either the whole request or none of it.
     pub(super) fn all_or_nothing(
         translate: impl Fn(&[u8], &Budget) -> Result<Vec<u8>, FormatError> + Send + Sync + 'static,
@@ -70,21 +70,21 @@ pub(super) fn complete(body: Vec<u8>) -> Translated {
 }
 
 /// A request whose body was read.
-pub(super) struct Arrival {
+pub(super) struct IncomingRequest {
     pub(super) signal: Signal,
-    pub(super) sender: Sender,
+    pub(super) sender: ClientIdentity,
     pub(super) codec: Codec,
     pub(super) body: Bytes,
-    pub(super) form: Form,
+    pub(super) form: BodyFormat,
     /// Maximum size after decompression, in bytes.
     pub(super) plain_max: u64,
     /// The memory reserved for the body.
-    pub(super) share: Share,
+    pub(super) share: RequestReservation,
 }
 
-impl Admission {
+impl RequestAdmission {
     /// Creates the admission for a component whose data stays on this node.
-    pub(super) fn new(ctx: &ComponentContext, output: &Output) -> Self {
+    pub(super) fn new(ctx: &ComponentContext, output: &OutputBlock) -> Self {
         Self {
             intake: Intake::new(ctx),
             sharing: None,
@@ -94,8 +94,8 @@ impl Admission {
     }
 
     /// Returns an empty memory reservation for a new request.
-    pub(super) fn share(&self, tenant: &Tenant) -> Share {
-        Share::for_tenant(self.memory.clone(), tenant)
+    pub(super) fn share(&self, tenant: &Tenant) -> RequestReservation {
+        RequestReservation::for_tenant(self.memory.clone(), tenant)
     }
 
     /// Returns an error message if the signal has no consumer, because acknowledged data would be
@@ -111,17 +111,17 @@ impl Admission {
     /// Passes a request through the pipeline, and returns when it is durable.
     pub(super) fn admit(
         &self,
-        arrival: Arrival,
+        arrival: IncomingRequest,
     ) -> impl Future<Output = Result<Accepted, Refusal>> {
         self.admit_to(self.outputs.of(arrival.signal), arrival)
     }
 
-    /// Like [`Admission::admit`], but data that stays on this node goes to `consumer` instead of
+    /// Like [`RequestAdmission::admit`], but data that stays on this node goes to `consumer` instead of
     /// the outputs.
     pub(super) async fn admit_to(
         &self,
         consumer: &dyn Consumer,
-        arrival: Arrival,
+        arrival: IncomingRequest,
     ) -> Result<Accepted, Refusal> {
         let (signal, tenant) = (arrival.signal, arrival.sender.tenant.clone());
         let (batch, rejected) = arrival
@@ -152,7 +152,7 @@ impl Admission {
     }
 }
 
-impl Arrival {
+impl IncomingRequest {
     /// Builds a validated batch, or `None` if the request has no valid items.
     fn into_batch(self) -> Result<(Option<Batch>, Rejected), Refusal> {
         let Self {
@@ -166,15 +166,15 @@ impl Arrival {
         } = self;
         let codec = codec.recognise(&body);
         let inflated = codec
-            .inflate(&body, plain_max, &mut |bytes| share.take(bytes))
+            .inflate(&body, plain_max, &mut |bytes| share.try_grow(bytes))
             .map_err(|error| share.undo(&error))?;
         let mut plain = inflated.bytes;
         let translated = match form {
-            Form::Protobuf => None,
-            Form::Json => Some(share.translate(plain.len(), |budget| {
+            BodyFormat::Protobuf => None,
+            BodyFormat::Json => Some(share.translate(plain.len(), |budget| {
                 Ok(complete(json::to_protobuf(signal, &plain, budget)?))
             })?),
-            Form::Other(translate) => {
+            BodyFormat::Other(translate) => {
                 Some(share.translate(plain.len(), |budget| translate(&plain, budget))?)
             }
         };

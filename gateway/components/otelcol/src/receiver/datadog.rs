@@ -37,7 +37,7 @@ mod intake;
 use std::{sync::Arc, time::Duration};
 
 use common::clock;
-use engine::net::answer::{Answer, plain, refuse};
+use engine::net::response::{Answer, plain, refuse};
 use http::{HeaderValue, Method, StatusCode, header::CONTENT_TYPE, request::Parts};
 use hyper::body::{Body, Incoming};
 use protos::{
@@ -46,10 +46,10 @@ use protos::{
 };
 use serde_json::json;
 
-use self::intake::{Forwarding, Intake};
+use self::intake::{IntakeBlock, IntakeForwarder};
 use super::{
-    super::{DebugMetrics, Output},
-    admission::Form,
+    super::{DebugMetrics, OutputBlock},
+    admission::BodyFormat,
     http::{HttpIngest, RouteHandler, content_type},
     http_component::{HttpComponent, HttpReceiver, check},
     settings::HttpSettings,
@@ -83,10 +83,10 @@ pub struct Arguments {
     /// Configures the `/intake` endpoint for host metadata. Without this block, such requests are
     /// refused.
     #[block]
-    intake: Option<Intake>,
+    intake: Option<IntakeBlock>,
     /// Configures where to send the received data.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -104,7 +104,7 @@ impl HttpReceiver for Arguments {
         &self.settings
     }
 
-    fn output(&self) -> Output {
+    fn output(&self) -> OutputBlock {
         self.output.clone()
     }
 
@@ -113,7 +113,7 @@ impl HttpReceiver for Arguments {
             ingest,
             trace_ids: Arc::new(TraceIds::new(self.trace_id_cache_size)),
             decode_json_message: self.decode_json_message,
-            forwarding: self.intake.as_ref().and_then(Intake::forwarding),
+            forwarding: self.intake.as_ref().and_then(IntakeBlock::forwarding),
         }
     }
 }
@@ -123,7 +123,7 @@ struct DatadogHandler {
     ingest: HttpIngest,
     trace_ids: Arc<TraceIds>,
     decode_json_message: bool,
-    forwarding: Option<Forwarding>,
+    forwarding: Option<IntakeForwarder>,
 }
 
 /// The type of data at a path.
@@ -267,7 +267,11 @@ impl RouteHandler for DatadogHandler {
         let codec = self.ingest.codec(&head.headers)?;
         let form = self.form(*kind, head);
         Ok(
-            match self.ingest.take(signal, form, codec, head, body).await {
+            match self
+                .ingest
+                .ingest_request(signal, form, codec, head, body)
+                .await
+            {
                 Ok(_) => text_response(*status, *text),
                 Err(refusal) => refuse(&refusal),
             },
@@ -294,11 +298,11 @@ impl DatadogHandler {
     }
 
     /// Returns the translator for a request.
-    fn form(&self, kind: PayloadKind, head: &Parts) -> Form {
+    fn form(&self, kind: PayloadKind, head: &Parts) -> BodyFormat {
         match kind {
             PayloadKind::Traces(format) => {
                 let (tracer, trace_ids) = (tracer(head), self.trace_ids.clone());
-                Form::all_or_nothing(move |body, budget| {
+                BodyFormat::all_or_nothing(move |body, budget| {
                     datadog::traces(format, body, &tracer, &trace_ids, budget)
                 })
             }
@@ -308,13 +312,13 @@ impl DatadogHandler {
                     datadog::Metrics::Series2Proto if is_json => datadog::Metrics::Series2Json,
                     format => format,
                 };
-                Form::all_or_nothing(move |body, budget| {
+                BodyFormat::all_or_nothing(move |body, budget| {
                     datadog::metrics(format, body, clock::nanoseconds(), budget)
                 })
             }
             PayloadKind::Logs => {
                 let decode_json_message = self.decode_json_message;
-                Form::all_or_nothing(move |body, budget| {
+                BodyFormat::all_or_nothing(move |body, budget| {
                     let options = LogOptions {
                         decode_json_message,
                         now: clock::nanoseconds(),

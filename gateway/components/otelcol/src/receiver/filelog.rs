@@ -33,9 +33,9 @@ use std::{
 
 use common::{
     ArgumentError, clock,
-    files::{FilePositions, Glob, Logs, Search, Source, StartPosition, TailContext},
-    outlet::Outlet,
-    positions::Position,
+    files::{FilePositions, Glob, GlobSearch, StartPosition, TailContext, TailSource, TailedFiles},
+    positions::TargetPosition,
+    source_output::SourceOutput,
 };
 use engine::{
     batch::Labels,
@@ -46,16 +46,17 @@ use engine::{
 use order::OrderingCriteria;
 use owner::FileAttributes;
 use protos::Signal;
-use records::Records;
-use stanza::{ConfigError, Labels as Attributes, Pipeline, Split};
+use records::PendingRecords;
+use stanza::{AttributeTemplates as Attributes, ConfigError, OperatorPipeline, SplitConfig};
 use syntax::{ByteSize, Object};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{
-        DebugMetrics, Handler, Output, failures::RateLimitedLog, storage::known_files::KnownFiles,
+        AuthHandler, DebugMetrics, OutputBlock, rate_limited_log::RateLimitedLog,
+        storage::known_files::KnownFiles,
     },
-    operators::{Multiline, RetryOnFailure, Text, Trimming, pipeline},
+    operators::{MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming, pipeline},
 };
 use crate::statements;
 
@@ -86,8 +87,8 @@ pub struct Arguments {
     attributes: BTreeMap<String, String>,
     /// `"gzip"` if all files are gzip-compressed, or `"auto"` to decompress those whose names end
     /// in `.gz`.
-    #[attr(default = Compression::None)]
-    compression: Compression,
+    #[attr(default = FileCompression::None)]
+    compression: FileCompression,
     /// Whether to delete a file after all of its records are accepted. Requires
     /// `start_at = "beginning"`.
     #[attr(default = false)]
@@ -137,16 +138,16 @@ pub struct Arguments {
     /// The handler of an `otelcol.storage.file` component, from which the offsets of a Collector or
     /// Alloy are imported. Offsets are durable with or without it.
     #[attr]
-    storage: Option<Handler>,
+    storage: Option<AuthHandler>,
     #[squash]
-    trimming: Trimming,
+    trimming: WhitespaceTrimming,
     /// Configures header lines at the start of a file, whose metadata applies to all of its
     /// records.
     #[block]
-    header: Option<Header>,
+    header: Option<HeaderBlock>,
     /// Configures entries that span several lines.
     #[block]
-    multiline: Option<Multiline>,
+    multiline: Option<MultilineBlock>,
     /// Selects a subset of the matching files by sorting them.
     #[block]
     ordering_criteria: Option<OrderingCriteria>,
@@ -158,12 +159,12 @@ pub struct Arguments {
     debug_metrics: Option<DebugMetrics>,
     /// Configures where to send the records.
     #[block]
-    output: Output,
+    output: OutputBlock,
 }
 
 /// The compression of files.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Compression {
+pub enum FileCompression {
     /// No compression.
     #[keyword("")]
     None,
@@ -189,7 +190,7 @@ pub enum StartAt {
 /// Header lines at the start of a file, whose metadata applies to all of its records. They are not
 /// emitted as records.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Header {
+pub struct HeaderBlock {
     /// A regular expression that matches header lines.
     #[attr]
     pattern: String,
@@ -237,12 +238,12 @@ impl Arguments {
         if let Some((name, _, why)) = wrong.into_iter().find(|(_, is_wrong, _)| *is_wrong) {
             return Err(ArgumentError::new(name, why));
         }
-        Settings::new(self).map(drop)
+        FilelogSettings::new(self).map(drop)
     }
 
     fn warnings(&self) -> Vec<(&'static str, String)> {
         let pipeline = pipeline(&self.operators);
-        let unknown = pipeline.iter().flat_map(Pipeline::unknown);
+        let unknown = pipeline.iter().flat_map(OperatorPipeline::unknown);
         unknown
             .map(|setting| {
                 (
@@ -255,19 +256,19 @@ impl Arguments {
 }
 
 /// The compiled settings that all files share.
-struct Settings {
-    split: Split,
-    text: Text,
-    pipeline: Pipeline,
+struct FilelogSettings {
+    split: SplitConfig,
+    text: TextEncoding,
+    pipeline: OperatorPipeline,
     /// The attributes of every record.
     attributes: Attributes,
-    header: Option<(regex::Regex, Pipeline)>,
+    header: Option<(regex::Regex, OperatorPipeline)>,
     about: FileAttributes,
     flush_after: Option<Duration>,
     deletes: bool,
 }
 
-impl Settings {
+impl FilelogSettings {
     fn new(arguments: &Arguments) -> Result<Self, ArgumentError> {
         let bytes_max = usize::try_from(arguments.max_log_size.bytes()).unwrap_or(usize::MAX);
         if bytes_max == 0 {
@@ -279,11 +280,14 @@ impl Settings {
         let split = arguments
             .trimming
             .split(arguments.multiline.as_ref(), bytes_max);
-        fn texts(map: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
+        fn string_pairs(map: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
             map.iter()
                 .map(|(name, value)| (name.as_str(), value.as_str()))
         }
-        let (attributes, resource) = (texts(&arguments.attributes), texts(&arguments.resource));
+        let (attributes, resource) = (
+            string_pairs(&arguments.attributes),
+            string_pairs(&arguments.resource),
+        );
         let attributes = Attributes::new(attributes, resource, statements::pattern);
         let header = arguments.header.as_ref().map(|header| {
             let pattern = search(&header.pattern).map_err(|error| {
@@ -303,7 +307,7 @@ impl Settings {
         });
         Ok(Self {
             split: split.map_err(|why| ArgumentError::new("multiline", why))?,
-            text: Text::new(&arguments.encoding)
+            text: TextEncoding::new(&arguments.encoding)
                 .map_err(|why| ArgumentError::new("encoding", why))?,
             pipeline: pipeline(&arguments.operators)
                 .map_err(|error| ArgumentError::new("operators", error.source))?,
@@ -335,7 +339,7 @@ impl graph::Component for Component {
             let storage = storage.storage();
             storage.context("storage cannot be used")?;
         }
-        Files::found(&arguments)?;
+        FilelogSource::found(&arguments)?;
         Ok(Self { arguments, ctx })
     }
 
@@ -344,11 +348,11 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let (mut search, exclude) = Files::found(&self.arguments)?;
+        let (mut search, exclude) = FilelogSource::found(&self.arguments)?;
         let order = self.arguments.ordering_criteria.as_ref();
         let order = order.map(OrderingCriteria::order).transpose()?;
-        let files = Files::new(&self.arguments, &self.ctx).await?;
-        let mut logs = Logs::new(Arc::new(files));
+        let files = FilelogSource::new(&self.arguments, &self.ctx).await?;
+        let mut logs = TailedFiles::new(Arc::new(files));
         let mut known = None;
         loop {
             tokio::select! {
@@ -369,7 +373,7 @@ impl graph::Component for Component {
                         known = Some(found);
                     }
                 }
-                () = logs.until_due() => logs.look().await?,
+                () = logs.until_due() => logs.poll_files().await?,
             }
         }
         logs.end().await;
@@ -378,11 +382,11 @@ impl graph::Component for Component {
 }
 
 /// The files of a component.
-struct Files {
+struct FilelogSource {
     work: TailContext,
-    settings: Arc<Settings>,
-    outlet: Outlet,
-    compression: Compression,
+    settings: Arc<FilelogSettings>,
+    outlet: SourceOutput,
+    compression: FileCompression,
     /// Files created before this time are read from their end, unless they have a stored offset.
     from_end_before: Option<u64>,
     /// Offsets imported from a Collector.
@@ -391,15 +395,15 @@ struct Files {
     failures: Arc<RateLimitedLog>,
 }
 
-impl Files {
+impl FilelogSource {
     /// Compiles the include and exclude patterns.
-    fn found(arguments: &Arguments) -> Result<(Search, Vec<Glob>), ComponentError> {
+    fn found(arguments: &Arguments) -> Result<(GlobSearch, Vec<Glob>), ComponentError> {
         let include = arguments.include.iter();
         let include: Vec<Target> = include
             .map(|pattern| Target::new([("__path__", pattern.as_str())]))
             .collect();
         let exclude = arguments.exclude.iter().map(|pattern| Glob::new(pattern));
-        let search = Search::new(
+        let search = GlobSearch::new(
             &include,
             arguments.exclude_older_than,
             arguments.poll_interval,
@@ -417,8 +421,8 @@ impl Files {
         ];
         Ok(Self {
             work: TailContext::new(places, pauses),
-            settings: Arc::new(Settings::new(arguments)?),
-            outlet: Outlet::to(ctx, outputs.of(Signal::Logs).clone()),
+            settings: Arc::new(FilelogSettings::new(arguments)?),
+            outlet: SourceOutput::to(ctx, outputs.of(Signal::Logs).clone()),
             compression: arguments.compression,
             known: KnownFiles::left_in(
                 arguments
@@ -434,22 +438,22 @@ impl Files {
     }
 }
 
-impl Source for Files {
-    type Lines = Records;
+impl TailSource for FilelogSource {
+    type Lines = PendingRecords;
 
     fn work(&self) -> &TailContext {
         &self.work
     }
 
-    fn options(&self, path: &str) -> tail::Options {
+    fn options(&self, path: &str) -> tail::TailOptions {
         let is_packed = match self.compression {
-            Compression::None => false,
-            Compression::Gzip => true,
-            Compression::Auto => path.ends_with(".gz"),
+            FileCompression::None => false,
+            FileCompression::Gzip => true,
+            FileCompression::Auto => path.ends_with(".gz"),
         };
-        tail::Options {
+        tail::TailOptions {
             encoding: self.settings.text.charset.encoding,
-            format: is_packed.then_some(tail::Format::Gzip),
+            format: is_packed.then_some(tail::ArchiveFormat::Gzip),
             initial_delay: Duration::ZERO,
             rest_after: self.settings.flush_after,
             line_bytes_max: self.settings.split.bytes_max.max(tail::LINE_BYTES_MAX),
@@ -457,20 +461,20 @@ impl Source for Files {
     }
 
     fn first(&self, path: &str, _: &Labels) -> StartPosition {
-        if self.compression == Compression::None
+        if self.compression == FileCompression::None
             && let Some(offset) = self.known.offset(path)
         {
             let before = u64::MAX;
-            return StartPosition::At(tail::Start::Offset { offset, before });
+            return StartPosition::At(tail::TailStart::Offset { offset, before });
         }
         let from_end = self.from_end_before;
         from_end.map_or(StartPosition::Beginning, |before| {
-            StartPosition::At(tail::Start::End { before })
+            StartPosition::At(tail::TailStart::End { before })
         })
     }
 
-    fn lines(&self, path: &str, _: &Labels, position: Position<5>) -> Records {
-        Records::new(self, path, position)
+    fn lines(&self, path: &str, _: &Labels, position: TargetPosition<5>) -> PendingRecords {
+        PendingRecords::new(self, path, position)
     }
 }
 

@@ -25,13 +25,13 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use common::{
     ArgumentError, clock,
-    outlet::{Drops, Outlet},
-    senders::{self, Reader, Service, Way},
+    socket_listener::{self, LineProtocol, ListenerContext, StreamParser},
+    source_output::{Drops, SourceOutput},
 };
 use engine::{
     batch::{Codec, MemoryBudget, Otlp, Payload},
     graph::{self, ComponentContext, ComponentError},
-    net::{Address, listener::has_port, share::Share, tls::Encryption},
+    net::{Address, listener::has_port, reservation::RequestReservation, tls::ServerTlsHandle},
 };
 use protos::{
     Budget, Signal,
@@ -40,7 +40,7 @@ use protos::{
 use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
 
-use super::super::{ConsumerHandle, DebugMetrics, Output, failures::RateLimitedLog};
+use super::super::{ConsumerHandle, DebugMetrics, OutputBlock, rate_limited_log::RateLimitedLog};
 
 /// Maximum size of an event, before and after decompression.
 const EVENT_BYTES_MAX: u64 = 64 << 20;
@@ -66,7 +66,7 @@ pub struct Arguments {
     endpoint: String,
     /// Configures where to send the records.
     #[block]
-    output: Logs,
+    output: LogsOutput,
     /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -74,7 +74,7 @@ pub struct Arguments {
 
 /// The consumers of the records.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Logs {
+pub struct LogsOutput {
     /// The consumers to send logs to.
     #[attr(default)]
     logs: Vec<ConsumerHandle>,
@@ -125,15 +125,15 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (ctx, address) = (&self.ctx, self.arguments.address());
-        let output = Output {
+        let output = OutputBlock {
             logs: self.arguments.output.logs.clone(),
-            ..Output::default()
+            ..OutputBlock::default()
         };
-        let listener = Arc::new(Listener {
-            way: Way {
-                encryption: Encryption::from(None),
+        let listener = Arc::new(ForwardListener {
+            way: ListenerContext {
+                encryption: ServerTlsHandle::from(None),
                 memory: ctx.services().memory().clone(),
-                outlet: Outlet::to(ctx, output.outputs(ctx).of(Signal::Logs).clone()),
+                outlet: SourceOutput::to(ctx, output.outputs(ctx).of(Signal::Logs).clone()),
             },
             component: ctx.id().clone(),
             failures: RateLimitedLog::default(),
@@ -151,7 +151,7 @@ impl graph::Component for Component {
             }
         };
         tokio::select! {
-            () = senders::serve(listener, socket, stop) => {}
+            () = socket_listener::serve(listener, socket, stop) => {}
             () = beating => {}
         }
         Ok(())
@@ -170,25 +170,25 @@ async fn beat(socket: &UdpSocket) {
     }
 }
 
-struct Listener {
-    way: Way,
+struct ForwardListener {
+    way: ListenerContext,
     component: Arc<str>,
     failures: RateLimitedLog,
 }
 
-impl Service for Listener {
-    type Reader = Connection;
+impl LineProtocol for ForwardListener {
+    type Reader = ForwardConnection;
 
-    fn way(&self) -> &Way {
+    fn way(&self) -> &ListenerContext {
         &self.way
     }
 
-    async fn connection(self: &Arc<Self>, _: [Option<SocketAddr>; 2]) -> Connection {
-        Connection {
+    async fn connection(self: &Arc<Self>, _: [Option<SocketAddr>; 2]) -> ForwardConnection {
+        ForwardConnection {
             listener: self.clone(),
             buffer: Vec::new(),
-            buffered: Share::new(self.way.memory.clone()),
-            translated: Share::new(self.way.memory.clone()),
+            buffered: RequestReservation::new(self.way.memory.clone()),
+            translated: RequestReservation::new(self.way.memory.clone()),
             dropped: 0,
             scan: Scan::default(),
             body: Vec::new(),
@@ -204,14 +204,14 @@ impl Service for Listener {
 }
 
 /// The state of one connection.
-struct Connection {
-    listener: Arc<Listener>,
+struct ForwardConnection {
+    listener: Arc<ForwardListener>,
     buffer: Vec<u8>,
     /// The memory of a large, incomplete event.
-    buffered: Share,
+    buffered: RequestReservation,
     /// The memory of `body`, as far as it exceeds `FREE_GROWTH`. It is released once the records
     /// are durable.
-    translated: Share,
+    translated: RequestReservation,
     /// The number of invalid records that were skipped and have not been counted yet.
     dropped: u64,
     scan: Scan,
@@ -222,7 +222,7 @@ struct Connection {
     is_lost: bool,
 }
 
-impl Connection {
+impl ForwardConnection {
     /// Translates all complete events in the buffer.
     fn events(&mut self) -> Result<(), String> {
         let mut start = 0;
@@ -262,9 +262,13 @@ impl Connection {
 
 /// Translates one event. Unless the event is small and expands little, its output is charged to
 /// `share`.
-fn translate(event: &[u8], memory: &MemoryBudget, share: &mut Share) -> Result<Event, String> {
+fn translate(
+    event: &[u8],
+    memory: &MemoryBudget,
+    share: &mut RequestReservation,
+) -> Result<Event, String> {
     let run = |budget: &Budget| {
-        let mut inflated = Share::new(memory.clone());
+        let mut inflated = RequestReservation::new(memory.clone());
         let inflate = |name: &str, bytes: &[u8]| inflate(name, bytes, &mut inflated);
         fluent::event(event, clock::nanoseconds(), budget, inflate)
     };
@@ -285,23 +289,23 @@ fn translate(event: &[u8], memory: &MemoryBudget, share: &mut Share) -> Result<E
     translated.map_err(|refusal| refusal.to_string())
 }
 
-fn inflate(name: &str, bytes: &[u8], share: &mut Share) -> Result<Vec<u8>, String> {
+fn inflate(name: &str, bytes: &[u8], share: &mut RequestReservation) -> Result<Vec<u8>, String> {
     let codec = Codec::from_content_encoding(name);
     let codec = codec.ok_or_else(|| format!("the compression {name:?} is not supported"))?;
     let bytes = Bytes::copy_from_slice(bytes);
-    let inflated = codec.inflate(&bytes, EVENT_BYTES_MAX, &mut |bytes| share.take(bytes));
+    let inflated = codec.inflate(&bytes, EVENT_BYTES_MAX, &mut |bytes| share.try_grow(bytes));
     let inflated = inflated.map_err(|error| error.to_string())?;
     Ok(inflated.bytes.into())
 }
 
-impl Reader for Connection {
+impl StreamParser for ForwardConnection {
     fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }
 
     fn read(&mut self, _has_more: bool, _is_over: bool) {
         if let Err(why) = self.events() {
-            let Listener {
+            let ForwardListener {
                 component,
                 failures,
                 ..

@@ -7,8 +7,8 @@ use engine::{
     batch::{Codec, Tenant},
     delivery::Accepted,
     net::{
-        grpc::{self, Message, Reply},
-        grpc_server::{Call, Service},
+        grpc::{self, GrpcMessage, GrpcResponseBody},
+        grpc_server::{GrpcMethodService, IncomingCall},
     },
 };
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header::CONTENT_TYPE};
@@ -16,8 +16,8 @@ use protos::{Signal, response::PartialSuccess};
 use tonic::Status;
 
 use super::{
-    admission::{Admission, Arrival, Form},
-    identity::{Identification, Sender},
+    admission::{BodyFormat, IncomingRequest, RequestAdmission},
+    identity::{ClientIdentifier, ClientIdentity},
     settings::GrpcSettings,
 };
 
@@ -25,17 +25,17 @@ use super::{
 const ENCODINGS: HeaderValue = HeaderValue::from_static("identity,gzip,zstd,deflate,snappy,lz4");
 
 /// A unary method.
-pub(super) struct Method {
+pub(super) struct UnaryMethod {
     pub(super) path: &'static str,
     pub(super) signal: Signal,
-    pub(super) form: Form,
+    pub(super) form: BodyFormat,
 }
 
 /// The methods of a receiver.
 pub(super) struct GrpcService {
-    admission: Admission,
-    identification: Identification,
-    methods: Vec<Method>,
+    admission: RequestAdmission,
+    identification: ClientIdentifier,
+    methods: Vec<UnaryMethod>,
     message_max: u64,
     plain_max: u64,
 }
@@ -43,9 +43,9 @@ pub(super) struct GrpcService {
 impl GrpcService {
     pub(super) fn new(
         settings: &GrpcSettings,
-        admission: Admission,
-        identification: Identification,
-        methods: Vec<Method>,
+        admission: RequestAdmission,
+        identification: ClientIdentifier,
+        methods: Vec<UnaryMethod>,
     ) -> Self {
         Self {
             admission,
@@ -56,7 +56,11 @@ impl GrpcService {
         }
     }
 
-    async fn take(&self, method: &Method, call: &mut Call) -> Result<Accepted, Status> {
+    async fn take(
+        &self,
+        method: &UnaryMethod,
+        call: &mut IncomingCall,
+    ) -> Result<Accepted, Status> {
         let refuse = |tenant: &Tenant, refusal| {
             grpc::status(&self.admission.refuse(method.signal, tenant, refusal))
         };
@@ -66,7 +70,7 @@ impl GrpcService {
             .identification
             .identify_headers(&call.head.headers)
             .await;
-        let sender = Sender {
+        let sender = ClientIdentity {
             client: call.client,
             ..sender.map_err(|refusal| refuse(&Tenant::default(), refusal))?
         };
@@ -74,10 +78,11 @@ impl GrpcService {
             encoding(&call.head.headers)?,
             self.admission.share(&sender.tenant),
         );
-        let (codec, body) = grpc::take(&mut call.body(), encoding, self.message_max, &mut share)
-            .await
-            .map_err(|refusal| refuse(&sender.tenant, refusal))?;
-        let admitted = self.admission.admit(Arrival {
+        let (codec, body) =
+            grpc::read_message(&mut call.body(), encoding, self.message_max, &mut share)
+                .await
+                .map_err(|refusal| refuse(&sender.tenant, refusal))?;
+        let admitted = self.admission.admit(IncomingRequest {
             signal: method.signal,
             sender,
             codec,
@@ -90,11 +95,11 @@ impl GrpcService {
     }
 }
 
-impl Service for GrpcService {
-    async fn answer(&self, call: &mut Call) -> Response<Reply> {
+impl GrpcMethodService for GrpcService {
+    async fn answer(&self, call: &mut IncomingCall) -> Response<GrpcResponseBody> {
         let (head, path) = (&call.head, call.head.uri.path());
         if head.method != http::Method::POST || !is_grpc(&head.headers) {
-            let mut response = Response::new(Reply::default());
+            let mut response = Response::new(GrpcResponseBody::default());
             *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return response;
         }
@@ -178,7 +183,7 @@ fn reply(accepted: Accepted) -> Bytes {
         return grpc::EMPTY;
     }
     let partial = partial_success(accepted);
-    grpc::frame(&Message {
+    grpc::frame(&GrpcMessage {
         compressed: false,
         bytes: partial.encode(),
     })

@@ -9,10 +9,10 @@ use engine::{
     delivery::Accepted,
     graph::{ComponentContext, ComponentError},
     net::{
-        answer::{Answer, plain},
-        body::Pace,
+        body::PacedBodyReader,
         cors,
-        share::Share,
+        reservation::RequestReservation,
+        response::{Answer, plain},
     },
 };
 use http::{
@@ -27,10 +27,10 @@ use protos::Signal;
 use tower::Service;
 
 use super::{
-    super::Output,
-    admission::{Admission, Arrival, Form},
-    identity::{Identification, Sender},
-    settings::{Cors, HttpSettings},
+    super::OutputBlock,
+    admission::{BodyFormat, IncomingRequest, RequestAdmission},
+    identity::{ClientIdentifier, ClientIdentity},
+    settings::{CorsBlock, HttpSettings},
 };
 
 /// The routes of one HTTP receiver.
@@ -66,14 +66,14 @@ pub(super) fn service(
 }
 
 /// A request whose body was read.
-pub(super) struct Received {
-    sender: Sender,
+pub(super) struct ReceivedRequest {
+    sender: ClientIdentity,
     codec: Codec,
     body: Bytes,
-    share: Share,
+    share: RequestReservation,
 }
 
-impl Received {
+impl ReceivedRequest {
     /// The body as it was received.
     pub(super) fn body(&self) -> &Bytes {
         &self.body
@@ -83,12 +83,12 @@ impl Received {
 /// Reads, authenticates and admits the requests of one server.
 #[derive(Debug)]
 pub(super) struct HttpIngest {
-    pub(super) admission: Admission,
-    identification: Identification,
+    pub(super) admission: RequestAdmission,
+    identification: ClientIdentifier,
     codecs: Vec<Codec>,
     /// The `Accept-Encoding` value for error responses.
     accept_encoding: HeaderValue,
-    cors: cors::Cors,
+    cors: cors::CorsPolicy,
     body_max: u64,
     plain_max: u64,
     read_timeout: Option<Duration>,
@@ -100,24 +100,24 @@ impl HttpIngest {
     pub(super) fn of(
         settings: &HttpSettings,
         ctx: &ComponentContext,
-        output: &Output,
+        output: &OutputBlock,
     ) -> Result<Self, ComponentError> {
         let auth = settings.auth.as_ref();
-        let identification = Identification::new(auth, settings.include_metadata, None)?;
-        Self::new(settings, Admission::new(ctx, output), identification)
+        let identification = ClientIdentifier::new(auth, settings.include_metadata, None)?;
+        Self::new(settings, RequestAdmission::new(ctx, output), identification)
     }
 
     pub(super) fn new(
         settings: &HttpSettings,
-        admission: Admission,
-        identification: Identification,
+        admission: RequestAdmission,
+        identification: ClientIdentifier,
     ) -> Result<Self, ComponentError> {
         let names = settings.compression_algorithms.iter();
         let names: Vec<&str> = names
             .map(String::as_str)
             .filter(|name| !name.is_empty())
             .collect();
-        let cors = settings.cors.as_ref().map(Cors::rules).transpose()?;
+        let cors = settings.cors.as_ref().map(CorsBlock::rules).transpose()?;
         let positive = |time: Duration| Some(time).filter(|time| !time.is_zero());
         Ok(Self {
             admission,
@@ -163,10 +163,10 @@ impl HttpIngest {
     }
 
     /// Reads a request and passes it through the pipeline.
-    pub(super) async fn take<B: Body<Data = Bytes> + Unpin>(
+    pub(super) async fn ingest_request<B: Body<Data = Bytes> + Unpin>(
         &self,
         signal: Signal,
-        form: Form,
+        form: BodyFormat,
         codec: Codec,
         head: &Parts,
         body: B,
@@ -182,17 +182,17 @@ impl HttpIngest {
         codec: Codec,
         head: &Parts,
         body: B,
-    ) -> Result<Received, Refusal> {
+    ) -> Result<ReceivedRequest, Refusal> {
         let refuse = |tenant: &Tenant, refusal| self.admission.refuse(signal, tenant, refusal);
         // A refusal is counted without a tenant, because an unauthenticated client's header is not
         // trusted.
         let sender = self.identification.identify(head).await;
         let sender = sender.map_err(|refusal| refuse(&Tenant::default(), refusal))?;
         let mut share = self.admission.share(&sender.tenant);
-        let mut pace = Pace::new(body, self.read_timeout);
+        let mut pace = PacedBodyReader::new(body, self.read_timeout);
         let body = share.read_body(&mut pace, self.body_max).await;
         let body = body.map_err(|refusal| refuse(&sender.tenant, refusal))?;
-        Ok(Received {
+        Ok(ReceivedRequest {
             sender,
             codec,
             body,
@@ -201,10 +201,10 @@ impl HttpIngest {
     }
 
     /// Copies a request, for a second signal that it contains.
-    pub(super) fn again(&self, received: &Received) -> Result<Received, Refusal> {
+    pub(super) fn again(&self, received: &ReceivedRequest) -> Result<ReceivedRequest, Refusal> {
         let mut share = self.admission.share(&received.sender.tenant);
         share.reserve(received.body.len() as u64)?;
-        Ok(Received {
+        Ok(ReceivedRequest {
             sender: received.sender.clone(),
             codec: received.codec,
             body: received.body.clone(),
@@ -216,16 +216,16 @@ impl HttpIngest {
     pub(super) async fn submit(
         &self,
         signal: Signal,
-        form: Form,
-        received: Received,
+        form: BodyFormat,
+        received: ReceivedRequest,
     ) -> Result<Accepted, Refusal> {
-        let Received {
+        let ReceivedRequest {
             sender,
             codec,
             body,
             share,
         } = received;
-        let arrival = Arrival {
+        let arrival = IncomingRequest {
             signal,
             sender,
             codec,

@@ -11,7 +11,7 @@ use engine::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::Output,
+    super::OutputBlock,
     http::{HttpIngest, RouteHandler, service},
     settings::HttpSettings,
 };
@@ -27,7 +27,7 @@ pub(super) trait HttpReceiver:
     fn settings(&self) -> &HttpSettings;
 
     /// Where to send the data.
-    fn output(&self) -> Output;
+    fn output(&self) -> OutputBlock;
 
     /// Creates the request handler.
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler;

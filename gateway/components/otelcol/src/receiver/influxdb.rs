@@ -22,7 +22,7 @@ use common::clock;
 use engine::{
     batch::{Refusal, RefusalKind},
     net::{
-        answer::{Answer, only_post, plain, refuse},
+        response::{Answer, only_post, plain, refuse},
         url::query_pairs,
     },
 };
@@ -35,8 +35,8 @@ use protos::{
 use serde_json::json;
 
 use super::{
-    super::{DebugMetrics, Output},
-    admission::Form,
+    super::{DebugMetrics, OutputBlock},
+    admission::BodyFormat,
     http::{HttpIngest, RouteHandler},
     http_component::{HttpComponent, HttpReceiver, check},
     settings::HttpSettings,
@@ -56,7 +56,7 @@ pub struct Arguments {
     settings: HttpSettings,
     /// Configures where to send the metrics.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -74,7 +74,7 @@ impl HttpReceiver for Arguments {
         &self.settings
     }
 
-    fn output(&self) -> Output {
+    fn output(&self) -> OutputBlock {
         self.output.clone()
     }
 
@@ -130,7 +130,10 @@ impl InfluxWriteHandler {
         let form =
             form.map_err(|why| Box::new(error_response(plain(StatusCode::BAD_REQUEST, ""), &why)))?;
         let codec = self.0.codec(&head.headers)?;
-        let taken = self.0.take(Signal::Metrics, form, codec, head, body).await;
+        let taken = self
+            .0
+            .ingest_request(Signal::Metrics, form, codec, head, body)
+            .await;
         Ok(match (taken, parse_failure.get()) {
             (Ok(_), None) => plain(StatusCode::NO_CONTENT, ""),
             (Ok(_), Some(why)) => {
@@ -168,12 +171,12 @@ fn json_response(body: &serde_json::Value) -> Answer {
 }
 
 /// Returns the translator for a request, with the timestamp precision from its query string.
-fn form(query: &str, parse_failure: ParseFailure) -> Result<Form, String> {
+fn form(query: &str, parse_failure: ParseFailure) -> Result<BodyFormat, String> {
     let precision = query_pairs(query).find(|(name, _)| name == "precision");
     let (_, precision) = precision.unwrap_or_default();
     let unit = influx::unit(&precision);
     let unit = unit.ok_or_else(|| format!("unrecognized precision {precision:?}"))?;
-    Ok(Form::Other(Arc::new(move |body, budget| {
+    Ok(BodyFormat::Other(Arc::new(move |body, budget| {
         let times = Times {
             unit,
             now: clock::nanoseconds(),

@@ -28,13 +28,13 @@ mod agent;
 
 use std::{fmt::Display, sync::Arc};
 
-use agent::Agent;
+use agent::UdpAgentServer;
 use common::ArgumentError;
 use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{
         Address,
-        answer::{Answer, plain},
+        response::{Answer, plain},
     },
 };
 use futures::future::try_join_all;
@@ -46,13 +46,13 @@ use protos::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{DebugMetrics, Handler, Output},
-    admission::{Admission, Form},
+    super::{AuthHandler, DebugMetrics, OutputBlock},
+    admission::{BodyFormat, RequestAdmission},
     grpc::{self, GrpcService},
     http::{HttpIngest, content_type, service},
-    identity::Identification,
-    settings::{GrpcSettings, HttpSettings, Keepalive},
-    spans::Spans,
+    identity::ClientIdentifier,
+    settings::{GrpcSettings, HttpSettings, KeepaliveBlock},
+    spans::SpanRouteHandler,
 };
 
 /// The arguments of `otelcol.receiver.jaeger`.
@@ -60,10 +60,10 @@ use super::{
 pub struct Arguments {
     /// Configures the protocols to serve.
     #[block]
-    protocols: Protocols,
+    protocols: ProtocolsBlock,
     /// Configures where to send the spans.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -72,25 +72,25 @@ pub struct Arguments {
 /// The protocols to serve. At least one is required.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Protocols {
+pub struct ProtocolsBlock {
     /// The collector's gRPC server.
     #[block]
-    grpc: Option<Grpc>,
+    grpc: Option<GrpcBlock>,
     /// The collector's HTTP server, which accepts Thrift at `/api/traces`.
     #[block]
     thrift_http: Option<ThriftHttp>,
     /// The agent's UDP server for binary Thrift.
     #[block]
-    thrift_binary: Option<Binary>,
+    thrift_binary: Option<ThriftBinary>,
     /// The agent's UDP server for compact Thrift.
     #[block]
-    thrift_compact: Option<Compact>,
+    thrift_compact: Option<ThriftCompact>,
 }
 
 /// The collector's gRPC server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Grpc {
+pub struct GrpcBlock {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:14250")]
     endpoint: String,
@@ -109,29 +109,29 @@ pub struct ThriftHttp {
     settings: HttpSettings,
     /// Configures keepalive.
     #[block(unused = "use idle_timeout and keep_alives_enabled instead")]
-    keepalive: Option<Keepalive>,
+    keepalive: Option<KeepaliveBlock>,
 }
 
 /// The UDP server for binary Thrift.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Binary {
+pub struct ThriftBinary {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:6832")]
     endpoint: String,
     #[squash]
-    settings: agent::Settings,
+    settings: agent::AgentSettings,
 }
 
 /// The UDP server for compact Thrift.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Compact {
+pub struct ThriftCompact {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:6831")]
     endpoint: String,
     #[squash]
-    settings: agent::Settings,
+    settings: agent::AgentSettings,
 }
 
 fn check(address: Result<Address, impl Display>) -> Result<(), ArgumentError> {
@@ -140,7 +140,7 @@ fn check(address: Result<Address, impl Display>) -> Result<(), ArgumentError> {
         .map_err(|error| ArgumentError::new("endpoint", error))
 }
 
-impl Protocols {
+impl ProtocolsBlock {
     fn check(&self) -> Result<(), String> {
         let Self {
             grpc,
@@ -161,7 +161,7 @@ impl Protocols {
     }
 }
 
-impl Grpc {
+impl GrpcBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         check(self.settings.address(&self.endpoint))
     }
@@ -173,13 +173,13 @@ impl ThriftHttp {
     }
 }
 
-impl Binary {
+impl ThriftBinary {
     fn check(&self) -> Result<(), ArgumentError> {
         check(Address::new("tcp", &self.endpoint))
     }
 }
 
-impl Compact {
+impl ThriftCompact {
     fn check(&self) -> Result<(), ArgumentError> {
         check(Address::new("tcp", &self.endpoint))
     }
@@ -220,7 +220,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let Protocols {
+        let ProtocolsBlock {
             grpc,
             thrift_http,
             thrift_binary,
@@ -233,7 +233,7 @@ impl graph::Component for Component {
             .iter()
             .map(|port| (Protocol::Compact, &port.endpoint, &port.settings));
         let agents = binary.chain(compact).map(|(protocol, endpoint, settings)| {
-            let agent = Agent::new(protocol, self.admission(), settings);
+            let agent = UdpAgentServer::new(protocol, self.admission(), settings);
             agent.run(&self.ctx, endpoint, stop.clone())
         });
         tokio::try_join!(
@@ -246,24 +246,24 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    fn admission(&self) -> Admission {
-        Admission::new(&self.ctx, &self.arguments.output)
+    fn admission(&self) -> RequestAdmission {
+        RequestAdmission::new(&self.ctx, &self.arguments.output)
     }
 
     fn identification(
-        auth: Option<&Handler>,
+        auth: Option<&AuthHandler>,
         include: bool,
-    ) -> Result<Identification, ComponentError> {
-        Ok(Identification::new(auth, include, None)?)
+    ) -> Result<ClientIdentifier, ComponentError> {
+        Ok(ClientIdentifier::new(auth, include, None)?)
     }
 
     fn grpc(&self, settings: &GrpcSettings) -> Result<GrpcService, ComponentError> {
         let identification =
             Self::identification(settings.auth.as_ref(), settings.include_metadata)?;
-        let post_spans = grpc::Method {
+        let post_spans = grpc::UnaryMethod {
             path: "/jaeger.api_v2.CollectorService/PostSpans",
             signal: Signal::Traces,
-            form: Form::all_or_nothing(from_proto),
+            form: BodyFormat::all_or_nothing(from_proto),
         };
         let (admission, methods) = (self.admission(), vec![post_spans]);
         Ok(GrpcService::new(
@@ -280,10 +280,10 @@ impl Component {
 
     async fn serve_grpc(
         &self,
-        grpc: Option<&Grpc>,
+        grpc: Option<&GrpcBlock>,
         stop: CancellationToken,
     ) -> Result<(), ComponentError> {
-        let Some(Grpc { endpoint, settings }) = grpc else {
+        let Some(GrpcBlock { endpoint, settings }) = grpc else {
             return Ok(());
         };
         let listeners = self.ctx.services().listeners();
@@ -306,7 +306,7 @@ impl Component {
         };
         let listeners = self.ctx.services().listeners();
         let server = settings.server()?;
-        let service = service(Spans {
+        let service = service(SpanRouteHandler {
             ingest: self.ingest(settings)?,
             path: Some("/api/traces"),
             form,
@@ -321,7 +321,7 @@ impl Component {
 ///
 /// # Errors
 /// A 400 response if the content type is not supported.
-fn form(head: &Parts) -> Result<Form, Box<Answer>> {
+fn form(head: &Parts) -> Result<BodyFormat, Box<Answer>> {
     let kind = content_type(&head.headers).unwrap_or_default();
     if ![
         "application/x-thrift",
@@ -332,5 +332,5 @@ fn form(head: &Parts) -> Result<Form, Box<Answer>> {
         let text = format!("Unsupported content type: {kind}\n");
         return Err(Box::new(plain(StatusCode::BAD_REQUEST, text)));
     }
-    Ok(Form::all_or_nothing(from_thrift))
+    Ok(BodyFormat::all_or_nothing(from_thrift))
 }

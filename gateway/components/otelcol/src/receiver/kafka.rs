@@ -38,9 +38,9 @@ use std::{
 
 use common::{
     ArgumentError,
-    kafka::{Access, IDLE_TIMEOUT, check_brokers, keep_reading, wanted},
+    kafka::{IDLE_TIMEOUT, KafkaConnectionConfig, check_brokers, keep_reading, wanted},
 };
-use encoding::Encoding;
+use encoding::RecordEncoding;
 use engine::{
     batch::{self, Codec, RefusalKind, Tenant},
     graph::{self, ComponentContext, ComponentError, ErrorContext, Health},
@@ -48,10 +48,10 @@ use engine::{
 use futures::future::{join_all, try_join_all};
 use group::{PerRecord, RecordGroup};
 use kafka::{
-    balance::Strategy,
-    cluster::{End, Partition},
-    consumer::{self, Fetch, Options, Reader, Wanted},
-    records::{Read, Record},
+    balance::AssignmentStrategy,
+    cluster::{PartitionEnd, PartitionId},
+    consumer::{self, ConsumerOptions, FetchLimits, RecordHandler, TopicSubscription},
+    records::{ConsumedRecord, FetchedRecords},
 };
 use protos::{
     Budget, Signal,
@@ -61,12 +61,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{
-        DebugMetrics, Output,
+        DebugMetrics, OutputBlock,
         exporter::blocks::ClientTlsBlock,
-        kafka::{Authentication, Metadata, access},
+        kafka::{AuthenticationBlock, MetadataBlock, access},
     },
-    admission::{Admission, Arrival, Form, INVALID},
-    identity::Sender,
+    admission::{BodyFormat, INVALID, IncomingRequest, RequestAdmission},
+    identity::ClientIdentity,
 };
 
 /// Bytes of records that are forwarded together.
@@ -150,10 +150,10 @@ pub struct Arguments {
     use_leader_epoch: bool,
     /// How to authenticate to the brokers.
     #[block(default)]
-    authentication: Authentication,
+    authentication: AuthenticationBlock,
     /// How often offsets are committed.
     #[block]
-    autocommit: Option<Autocommit>,
+    autocommit: Option<AutocommitBlock>,
     /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -171,13 +171,13 @@ pub struct Arguments {
     message_marking: Option<MessageMarking>,
     /// How topic metadata is fetched.
     #[block]
-    metadata: Option<Metadata>,
+    metadata: Option<MetadataBlock>,
     /// The topics to read metrics from.
     #[block(default)]
     metrics: TopicsBlock,
     /// Where to send the data. The topics of a signal without consumers are not read.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// TLS settings. Without this block, connections are not encrypted.
     #[block]
     tls: Option<ClientTlsBlock>,
@@ -208,7 +208,7 @@ pub struct TopicsBlock {
 
 /// How often offsets are committed.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Autocommit {
+pub struct AutocommitBlock {
     /// Whether offsets are committed automatically.
     #[attr(
         default = true,
@@ -294,7 +294,7 @@ const SIGNALS: [(Signal, &str, &str); 3] = [
 ];
 
 impl TopicsBlock {
-    fn wanted(&self, default_topic: &str) -> Result<Wanted, String> {
+    fn wanted(&self, default_topic: &str) -> Result<TopicSubscription, String> {
         let topics = match (self.topic.as_str(), &self.topics[..]) {
             ("", []) => vec![default_topic.to_owned()],
             ("", topics) => topics.to_vec(),
@@ -311,7 +311,7 @@ impl TopicsBlock {
         });
         let patterns = patterns.collect::<Result<Vec<_>, _>>()?;
         let matches = wanted.matches;
-        Ok(Wanted {
+        Ok(TopicSubscription {
             names: None,
             matches: Arc::new(move |name| {
                 matches(name) && !patterns.iter().any(|pattern| pattern.is_match(name))
@@ -341,7 +341,7 @@ impl Arguments {
             let block = self.block(signal);
             let wanted = block.wanted(self.default_topic(default_topic));
             wanted.map_err(|why| ArgumentError::new(name, why))?;
-            Encoding::named(signal, &block.encoding)
+            RecordEncoding::named(signal, &block.encoding)
                 .map_err(|why| ArgumentError::new(name, why))?;
         }
         Ok(())
@@ -363,18 +363,18 @@ impl Arguments {
         }
     }
 
-    fn strategies(&self) -> Result<Vec<Strategy>, String> {
+    fn strategies(&self) -> Result<Vec<AssignmentStrategy>, String> {
         let one = std::slice::from_ref(&self.group_rebalance_strategy);
         let names = match (
             &self.group_rebalance_strategies[..],
             &*self.group_rebalance_strategy,
         ) {
-            ([], "") => return Ok(vec![Strategy::Range]),
+            ([], "") => return Ok(vec![AssignmentStrategy::Range]),
             ([], _) => one,
             (several, _) => several,
         };
         let strategies = names.iter().map(|name| {
-            Strategy::named(name).ok_or_else(|| {
+            AssignmentStrategy::named(name).ok_or_else(|| {
                 let known = "\"range\", \"roundrobin\", \"sticky\" or \"cooperative-sticky\"";
                 format!("unknown strategy {name:?}: expected {known}")
             })
@@ -382,17 +382,17 @@ impl Arguments {
         strategies.collect()
     }
 
-    fn initial(&self) -> Result<End, String> {
+    fn initial(&self) -> Result<PartitionEnd, String> {
         match self.initial_offset.as_str() {
-            "latest" => Ok(End::Latest),
-            "earliest" => Ok(End::Earliest),
+            "latest" => Ok(PartitionEnd::Latest),
+            "earliest" => Ok(PartitionEnd::Earliest),
             other => Err(format!(
                 "invalid value {other:?}: expected \"latest\" or \"earliest\""
             )),
         }
     }
 
-    fn access(&self) -> Result<Access, ComponentError> {
+    fn access(&self) -> Result<KafkaConnectionConfig, ComponentError> {
         access(
             &self.brokers,
             &self.client_id,
@@ -405,11 +405,16 @@ impl Arguments {
         )
     }
 
-    fn options(&self, signal: Signal, name: &str, default_topic: &str) -> Result<Options, String> {
+    fn options(
+        &self,
+        signal: Signal,
+        name: &str,
+        default_topic: &str,
+    ) -> Result<ConsumerOptions, String> {
         let instance = self.group_instance_id.as_str();
         let interval = self.autocommit.as_ref().map(|commit| commit.interval);
         let interval = interval.filter(|interval| !interval.is_zero());
-        Ok(Options {
+        Ok(ConsumerOptions {
             group: self.group_id.clone(),
             // Each signal is a separate group member, and members with the same instance ID would
             // fence each other.
@@ -423,7 +428,7 @@ impl Arguments {
             rebalance_timeout: Duration::from_secs(60),
             commit_interval: interval.unwrap_or(Duration::from_secs(1)),
             initial: self.initial()?,
-            fetch: Fetch {
+            fetch: FetchLimits {
                 bytes_min: self.min_fetch_size,
                 wait_max: self.max_fetch_wait,
                 bytes_max: match self.max_fetch_size {
@@ -475,7 +480,7 @@ impl Component {
     /// Consumes all signals until one of them fails.
     async fn read(&self, stop: &CancellationToken) -> Result<(), ComponentError> {
         let cluster = self.arguments.access()?.cluster();
-        let admission = Arc::new(Admission::new(&self.ctx, &self.arguments.output));
+        let admission = Arc::new(RequestAdmission::new(&self.ctx, &self.arguments.output));
         let all = stop.child_token();
         let members = SIGNALS.into_iter();
         let members = members.filter(|(signal, ..)| !admission.outputs.of(*signal).is_empty());
@@ -484,7 +489,7 @@ impl Component {
             let admission = admission.clone();
             async move {
                 let options = component.arguments.options(signal, name, default_topic)?;
-                let intake = Records::new(component, signal, admission, all.clone())?;
+                let intake = RecordForwarder::new(component, signal, admission, all.clone())?;
                 let ended = consumer::run(cluster, &options, &intake, all).await;
                 ended.context(name)
             }
@@ -498,24 +503,24 @@ impl Component {
 }
 
 /// Converts records to OTLP requests and forwards them.
-struct Records {
+struct RecordForwarder {
     signal: Signal,
-    encoding: Encoding,
+    encoding: RecordEncoding,
     /// The headers to copy to resource attributes.
     headers: Vec<String>,
     tenant_header: String,
-    admission: Arc<Admission>,
+    admission: Arc<RequestAdmission>,
     ctx: ComponentContext,
     stop: CancellationToken,
     /// Whether an invalid record has been logged.
     has_warned: AtomicBool,
 }
 
-impl Records {
+impl RecordForwarder {
     fn new(
         component: &Component,
         signal: Signal,
-        admission: Arc<Admission>,
+        admission: Arc<RequestAdmission>,
         stop: CancellationToken,
     ) -> Result<Self, ComponentError> {
         let arguments = &component.arguments;
@@ -523,7 +528,7 @@ impl Records {
         let headers = headers.filter(|extraction| extraction.extract_headers);
         Ok(Self {
             signal,
-            encoding: Encoding::named(signal, &arguments.block(signal).encoding)?,
+            encoding: RecordEncoding::named(signal, &arguments.block(signal).encoding)?,
             headers: headers.map_or_else(Vec::new, |extraction| extraction.headers.clone()),
             tenant_header: arguments.tenant_header.clone(),
             admission,
@@ -538,7 +543,7 @@ impl Records {
     async fn translate(
         &self,
         tenant: &Tenant,
-        record: &Record,
+        record: &ConsumedRecord,
     ) -> Result<(Vec<u8>, u64), batch::Refusal> {
         let value = record.value.clone().unwrap_or_default();
         let time = record.timestamp.saturating_mul(1_000_000);
@@ -569,8 +574,8 @@ impl Records {
     async fn request(
         &self,
         tenant: &Tenant,
-        partition: &Partition,
-        record: &Record,
+        partition: &PartitionId,
+        record: &ConsumedRecord,
     ) -> Option<(Vec<u8>, u64)> {
         let (mut request, items) = match self.translate(tenant, record).await {
             Ok((_, 0)) => return None,
@@ -618,15 +623,15 @@ impl Records {
             next: self.admission.outputs.of(self.signal).clone(),
         };
         while !self.stop.is_cancelled() {
-            let arrival = Arrival {
+            let arrival = IncomingRequest {
                 signal: self.signal,
-                sender: Sender {
+                sender: ClientIdentity {
                     tenant: tenant.clone(),
-                    ..Sender::default()
+                    ..ClientIdentity::default()
                 },
                 codec: Codec::Identity,
                 body: body.clone(),
-                form: Form::Protobuf,
+                form: BodyFormat::Protobuf,
                 plain_max: u64::MAX,
                 share: self.admission.share(&tenant),
             };
@@ -655,15 +660,15 @@ impl Records {
     }
 }
 
-impl Reader for Records {
-    fn assigned(&self, member: &str, partitions: &[Partition]) {
+impl RecordHandler for RecordForwarder {
+    fn assigned(&self, member: &str, partitions: &[PartitionId]) {
         let (signal, partitions) = (self.signal, partitions.len());
         tracing::info!(%signal, partitions, member, "joined the consumer group");
         let health = Health::healthy("consuming as a member of the group");
         self.ctx.report(health);
     }
 
-    async fn take(&self, read: Vec<(Partition, Read)>) {
+    async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {
         let (mut groups, mut bytes) = (BTreeMap::<Tenant, RecordGroup>::new(), 0);
         for (partition, read) in &read {
             for record in &read.records {
@@ -701,7 +706,10 @@ mod tests {
         let options = arguments.options(Signal::Traces, "traces", "otlp_spans");
         let options = options.unwrap();
         assert_eq!(options.wanted.names, Some(vec!["otlp_spans".to_owned()]));
-        assert_eq!((options.initial, options.instance), (End::Latest, None));
+        assert_eq!(
+            (options.initial, options.instance),
+            (PartitionEnd::Latest, None)
+        );
         let shared = format!("{BASE_CONFIG}topic = \"all\"\nlogs {{\ntopics = [\"mine\"]\n}}");
         let shared = decode::<Arguments>(&shared).unwrap();
         for (signal, name, topic) in [

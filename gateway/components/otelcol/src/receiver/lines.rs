@@ -8,25 +8,25 @@ use std::{
 
 use common::{
     clock,
-    outlet::{Drops, Outlet},
-    senders::{self, Datagrams, Reader, Service, Way},
+    socket_listener::{self, DatagramParser, LineProtocol, ListenerContext, StreamParser},
+    source_output::{Drops, SourceOutput},
 };
 use encoding_rs::Decoder;
 use engine::{
     batch::Payload,
     graph::ComponentContext,
-    net::{names_of, tls::Encryption},
+    net::{names_of, tls::ServerTlsHandle},
 };
 use protos::Signal;
 use stanza::{
-    Entry, Map, Piece, Pipeline, Split, Splitter, State, Value,
-    syslog::{Frames, Framing},
+    EntrySplitter, LogEntry, Map, OperatorPipeline, Piece, PipelineState, SplitConfig, Value,
+    syslog::{FrameDecoder, FramingConfig},
 };
 use tokio::time::timeout;
 
 use super::{
-    super::{Output, failures::RateLimitedLog},
-    operators::{Text, log_failures, payload},
+    super::{OutputBlock, rate_limited_log::RateLimitedLog},
+    operators::{TextEncoding, log_failures, payload},
 };
 
 /// Effectively no idle timeout, because a log sender may be silent for days.
@@ -42,43 +42,43 @@ const DATAGRAM_BYTES: usize = 64 << 10;
 const WAITING_MAX: usize = 100;
 
 /// How input is split, decoded and parsed.
-pub(super) struct Settings {
-    pub(super) split: Split,
-    pub(super) text: Text,
+pub(super) struct LineSettings {
+    pub(super) split: SplitConfig,
+    pub(super) text: TextEncoding,
     /// Whether each read is one entry.
     pub(super) is_whole: bool,
     /// The syslog framing, if the input is syslog.
-    pub(super) framing: Option<Framing>,
-    pub(super) operators: Pipeline,
+    pub(super) framing: Option<FramingConfig>,
+    pub(super) operators: OperatorPipeline,
     /// Whether to add the `net.*` address attributes to records.
     pub(super) adds_attributes: bool,
 }
 
 /// A listener for log lines.
-pub(super) struct Listener {
-    settings: Settings,
-    way: Way,
+pub(super) struct LineListener {
+    settings: LineSettings,
+    way: ListenerContext,
     component: Arc<str>,
     failures: RateLimitedLog,
     /// The value of the `net.transport` attribute.
     transport: &'static str,
 }
 
-impl Listener {
+impl LineListener {
     pub(super) fn new(
         ctx: &ComponentContext,
-        output: &Output,
-        encryption: Encryption,
-        settings: Settings,
+        output: &OutputBlock,
+        encryption: ServerTlsHandle,
+        settings: LineSettings,
         transport: &'static str,
     ) -> Self {
         let outputs = output.outputs(ctx);
         Self {
             settings,
-            way: Way {
+            way: ListenerContext {
                 encryption,
                 memory: ctx.services().memory().clone(),
-                outlet: Outlet::to(ctx, outputs.of(Signal::Logs).clone()),
+                outlet: SourceOutput::to(ctx, outputs.of(Signal::Logs).clone()),
             },
             component: ctx.id().clone(),
             failures: RateLimitedLog::default(),
@@ -97,7 +97,7 @@ impl Listener {
             here: socket.local_address(),
             known: None,
         };
-        senders::receive(&**self, datagrams, socket, stop).await;
+        socket_listener::receive(&**self, datagrams, socket, stop).await;
     }
 
     async fn attributes(&self, ends: [Option<SocketAddr>; 2]) -> Map<String, Value> {
@@ -128,10 +128,10 @@ async fn host_name(address: IpAddr) -> String {
     name.unwrap_or_else(|| address.to_string())
 }
 
-impl Service for Listener {
+impl LineProtocol for LineListener {
     type Reader = LineConnection;
 
-    fn way(&self) -> &Way {
+    fn way(&self) -> &ListenerContext {
         &self.way
     }
 
@@ -150,25 +150,25 @@ impl Service for Listener {
 
 /// Received bytes that have not been split into entries yet.
 enum ReceiveBuffer {
-    Syslog(Frames),
+    Syslog(FrameDecoder),
     Text {
         buffer: Vec<u8>,
         decoder: Decoder,
         /// An incomplete line.
         rest: String,
-        splitter: Splitter,
+        splitter: EntrySplitter,
     },
 }
 
 impl ReceiveBuffer {
-    fn new(settings: &Settings) -> Self {
+    fn new(settings: &LineSettings) -> Self {
         match settings.framing {
-            Some(framing) => Self::Syslog(Frames::new(framing)),
+            Some(framing) => Self::Syslog(FrameDecoder::new(framing)),
             None => Self::Text {
                 buffer: Vec::new(),
                 decoder: settings.text.charset.encoding.new_decoder(),
                 rest: String::new(),
-                splitter: Splitter::default(),
+                splitter: EntrySplitter::default(),
             },
         }
     }
@@ -181,7 +181,7 @@ impl ReceiveBuffer {
     }
 
     /// Returns the complete entries. At the end of the input, the remainder is an entry too.
-    fn pieces(&mut self, settings: &Settings, has_more: bool, is_over: bool) -> Vec<String> {
+    fn pieces(&mut self, settings: &LineSettings, has_more: bool, is_over: bool) -> Vec<String> {
         let (buffer, decoder, rest, splitter) = match self {
             Self::Syslog(frames) => {
                 let mut pieces = Vec::new();
@@ -222,7 +222,7 @@ impl ReceiveBuffer {
                 .collect();
         }
         let mut pieces: Vec<Piece> = Vec::new();
-        let mut cut = |splitter: &mut Splitter, is_all| {
+        let mut cut = |splitter: &mut EntrySplitter, is_all| {
             pieces.extend(std::iter::from_fn(|| {
                 splitter.next(&settings.split, is_all)
             }));
@@ -244,31 +244,31 @@ impl ReceiveBuffer {
 
 /// Entries that have been read but not forwarded yet.
 struct PendingRecords {
-    listener: Arc<Listener>,
+    listener: Arc<LineListener>,
     /// The attributes that all entries get.
     attributes: Map<String, Value>,
-    state: State,
+    state: PipelineState,
 }
 
 impl PendingRecords {
-    fn new(listener: Arc<Listener>, attributes: Map<String, Value>) -> Self {
+    fn new(listener: Arc<LineListener>, attributes: Map<String, Value>) -> Self {
         Self {
             listener,
             attributes,
-            state: State::default(),
+            state: PipelineState::default(),
         }
     }
 
     fn add(&mut self, pieces: Vec<String>) {
         let observed = clock::nanoseconds().cast_signed();
         for text in pieces {
-            let mut entry = Entry::new(text, observed, (0, 0));
+            let mut entry = LogEntry::new(text, observed, (0, 0));
             entry.is_raw = self.listener.settings.text.is_bytes;
             entry.attributes = Value::Object(self.attributes.clone());
             self.listener
                 .settings
                 .operators
-                .take(entry, &mut self.state);
+                .process(entry, &mut self.state);
         }
     }
 
@@ -286,7 +286,7 @@ pub(super) struct LineConnection {
     records: PendingRecords,
 }
 
-impl Reader for LineConnection {
+impl StreamParser for LineConnection {
     fn buffer(&mut self) -> &mut Vec<u8> {
         self.bytes.buffer()
     }
@@ -322,7 +322,7 @@ struct DatagramLineReader {
     known: Option<SocketAddr>,
 }
 
-impl Datagrams for DatagramLineReader {
+impl DatagramParser for DatagramLineReader {
     fn bytes_max(&self) -> usize {
         DATAGRAM_BYTES
     }

@@ -27,7 +27,7 @@ use common::{
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, Otlp, Payload, Stream},
     graph::{self, ComponentContext, ComponentError},
-    net::share::Share,
+    net::reservation::RequestReservation,
 };
 use protos::{
     Signal,
@@ -38,7 +38,7 @@ use protos::{
     },
 };
 
-use super::super::{Output, output::Outputs};
+use super::super::{OutputBlock, output::SignalRouter};
 
 /// The attribute that lists which attributes become labels again when exporting to Loki.
 const HINT: &str = "loki.attribute.labels";
@@ -51,14 +51,14 @@ const FILENAME: &str = "filename";
 pub struct Arguments {
     /// Where to send the logs.
     #[block]
-    output: Output,
+    output: OutputBlock,
 }
 
 /// The `otelcol.receiver.loki` component.
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,
-    outputs: Outputs,
+    outputs: SignalRouter,
 }
 
 impl graph::Component for Component {
@@ -85,7 +85,7 @@ impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let loki = batch.payload.loki()?;
-            let mut share = Share::new(self.ctx.services().memory().clone());
+            let mut share = RequestReservation::new(self.ctx.services().memory().clone());
             share.reserve(label_copy_bytes(loki.streams()))?;
             let payload = Payload::Otlp(translate(loki, clock::nanoseconds()));
             let batch = Batch { payload, ..batch };

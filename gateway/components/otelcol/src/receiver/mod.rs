@@ -24,5 +24,5 @@ pub mod zipkin;
 
 use common::identity;
 pub(crate) use grpc::{encoding, is_grpc};
-pub(crate) use identity::Identification;
-pub use settings::{Cors, GrpcSettings, HttpSettings, Keepalive};
+pub(crate) use identity::ClientIdentifier;
+pub use settings::{CorsBlock, GrpcSettings, HttpSettings, KeepaliveBlock};

@@ -11,12 +11,13 @@ use engine::{
 };
 use protos::Signal;
 use stanza::{
-    Boundary, ConfigError, Entry, Map, Pipeline, SettingError, Split, State, Value as Json,
+    ConfigError, EntryBoundary, LogEntry, Map, OperatorPipeline, PipelineState, SettingError,
+    SplitConfig, Value as Json,
 };
 use syntax::{FromValue, Object, Value, value::Number};
 use tokio::time::Instant;
 
-use super::super::failures::RateLimitedLog;
+use super::super::rate_limited_log::RateLimitedLog;
 use crate::statements;
 
 /// A character encoding is unknown.
@@ -27,7 +28,7 @@ pub(super) struct EncodingError(String);
 /// How multi-line entries are delimited.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub(super) struct Multiline {
+pub(super) struct MultilineBlock {
     /// A regular expression that matches the end of an entry.
     #[attr(default)]
     line_end_pattern: String,
@@ -41,7 +42,7 @@ pub(super) struct Multiline {
 
 /// Whether whitespace around an entry is kept.
 #[derive(syntax::Arguments, Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Trimming {
+pub(super) struct WhitespaceTrimming {
     /// Whether to keep leading whitespace.
     #[attr(default = false)]
     preserve_leading_whitespaces: bool,
@@ -67,7 +68,7 @@ pub(super) struct RetryOnFailure {
     max_interval: Duration,
 }
 
-impl Multiline {
+impl MultilineBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         match [&self.line_start_pattern, &self.line_end_pattern].map(|one| one.is_empty()) {
             [true, true] => Err(ArgumentError::new(
@@ -87,30 +88,30 @@ impl Multiline {
         }
     }
 
-    fn boundary(&self) -> Result<Boundary, String> {
+    fn boundary(&self) -> Result<EntryBoundary, String> {
         // `^` and `$` match at line boundaries.
         let compile = |source: &str| {
             search(&format!("(?m){source}")).map_err(|error| format!("is invalid: {error}"))
         };
         match self.line_start_pattern.as_str() {
-            "" => compile(&self.line_end_pattern).map(Boundary::End),
-            pattern => compile(pattern).map(Boundary::Start),
+            "" => compile(&self.line_end_pattern).map(EntryBoundary::End),
+            pattern => compile(pattern).map(EntryBoundary::Start),
         }
     }
 }
 
-impl Trimming {
+impl WhitespaceTrimming {
     /// Returns the rules for splitting input into entries of at most `bytes_max`.
     ///
     /// # Errors
     /// If a pattern is invalid.
     pub(super) fn split(
         self,
-        multiline: Option<&Multiline>,
+        multiline: Option<&MultilineBlock>,
         bytes_max: usize,
-    ) -> Result<Split, String> {
-        let boundary = multiline.map(Multiline::boundary).transpose()?;
-        Ok(Split {
+    ) -> Result<SplitConfig, String> {
+        let boundary = multiline.map(MultilineBlock::boundary).transpose()?;
+        Ok(SplitConfig {
             boundary: boundary.unwrap_or_default(),
             omits_pattern: multiline.is_some_and(|multiline| multiline.omit_pattern),
             keeps_leading: self.preserve_leading_whitespaces,
@@ -122,13 +123,13 @@ impl Trimming {
 
 /// The character encoding of the input.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Text {
+pub(super) struct TextEncoding {
     pub(super) charset: Charset,
     /// Whether the input is binary, so that bodies are bytes.
     pub(super) is_bytes: bool,
 }
 
-impl Text {
+impl TextEncoding {
     /// # Errors
     /// If the encoding is unknown.
     pub(super) fn new(name: &str) -> Result<Self, EncodingError> {
@@ -154,7 +155,7 @@ impl Text {
 ///
 /// # Errors
 /// The index of the invalid operator, and the reason.
-pub(super) fn pipeline(operators: &[Object]) -> Result<Pipeline, ConfigError> {
+pub(super) fn pipeline(operators: &[Object]) -> Result<OperatorPipeline, ConfigError> {
     let operators = operators.iter().enumerate().map(|(index, operator)| {
         let json = json(&Value::Object(operator.clone()));
         json.map_err(|why| ConfigError {
@@ -163,7 +164,7 @@ pub(super) fn pipeline(operators: &[Object]) -> Result<Pipeline, ConfigError> {
         })
     });
     let operators = operators.collect::<Result<Vec<_>, _>>()?;
-    Pipeline::new(&operators, statements::pattern)
+    OperatorPipeline::new(&operators, statements::pattern)
 }
 
 /// Converts a configuration value to the JSON that operators are built from.
@@ -197,7 +198,7 @@ fn json(value: &Value) -> Result<Json, String> {
 }
 
 /// Logs operator failures, rate-limited per operator.
-pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &mut State) {
+pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &mut PipelineState) {
     for failure in state.take_failures() {
         let (operator, why) = (&failure.operator, &failure.source);
         if let Some(times) = failures.count(operator, Instant::now()) {
@@ -212,7 +213,7 @@ pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &m
 }
 
 /// Encodes entries as an OTLP payload.
-pub(super) fn payload(entries: Vec<Entry>) -> Payload {
+pub(super) fn payload(entries: Vec<LogEntry>) -> Payload {
     let items = entries.len() as u64;
     let bytes = stanza::encode(entries);
     Payload::Otlp(Otlp::plain(Signal::Logs, items, bytes.into()))
@@ -225,15 +226,15 @@ mod tests {
     use super::*;
 
     #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-    struct Operators {
+    struct OperatorsConfig {
         /// The operators under test.
         #[attr]
         operators: Vec<Object>,
     }
 
-    fn read(text: &str) -> Result<Pipeline, ConfigError> {
+    fn read(text: &str) -> Result<OperatorPipeline, ConfigError> {
         let text = format!("operators = {text}");
-        pipeline(&decode::<Operators>(&text).unwrap().operators)
+        pipeline(&decode::<OperatorsConfig>(&text).unwrap().operators)
     }
 
     #[test]
@@ -246,8 +247,8 @@ mod tests {
         ]"#;
         let pipeline = read(text).unwrap();
         assert_eq!(pipeline.unknown(), ["add.unheard_of"]);
-        let mut state = State::default();
-        pipeline.take(Entry::new("2026-01-02 5", 0, (1, 1)), &mut state);
+        let mut state = PipelineState::default();
+        pipeline.process(LogEntry::new("2026-01-02 5", 0, (1, 1)), &mut state);
         let (entries, _) = state.ready(2);
         assert_eq!(entries[0].attributes["n"], Json::from(1));
         assert_eq!(entries[0].timestamp, Some(1_767_312_000_000_000_000));
@@ -270,7 +271,7 @@ mod tests {
             ("windows-1252", Some(("windows-1252", false))),
             ("webdings", None),
         ] {
-            let found = Text::new(name).ok();
+            let found = TextEncoding::new(name).ok();
             let found = found.map(|text| (text.charset.encoding.name(), text.is_bytes));
             assert_eq!(found, expected, "{name}");
         }

@@ -35,15 +35,15 @@ use tokio_util::sync::CancellationToken;
 
 use self::http::HttpService;
 use super::{
-    super::{Handler, output::Outputs, sharing::Sharing},
-    admission::{Admission, Form},
-    grpc::{GrpcService, Method},
+    super::{AuthHandler, output::SignalRouter, sharing::Sharing},
+    admission::{BodyFormat, RequestAdmission},
+    grpc::{GrpcService, UnaryMethod},
     http::HttpIngest,
-    identity::Identification,
+    identity::ClientIdentifier,
 };
 
-pub use arguments::{Arguments, Clustering, Grpc, Http};
-pub use common::tenant::Tenant;
+pub use arguments::{Arguments, ClusteringBlock, GrpcServerBlock, HttpServerBlock};
+pub use common::tenant::TenantBlock;
 
 /// The `Export` method of each OTLP service.
 const METHODS: [(&str, Signal); 3] = [
@@ -135,10 +135,10 @@ impl Component {
         let server = settings.server().context("grpc")?;
         let identification =
             self.identification(settings.auth.as_ref(), settings.include_metadata)?;
-        let methods = METHODS.map(|(path, signal)| Method {
+        let methods = METHODS.map(|(path, signal)| UnaryMethod {
             path,
             signal,
-            form: Form::Protobuf,
+            form: BodyFormat::Protobuf,
         });
         let service = GrpcService::new(settings, self.admission(), identification, methods.into());
         Ok(Some((grpc.address()?, server, service)))
@@ -160,9 +160,9 @@ impl Component {
         )))
     }
 
-    fn admission(&self) -> Admission {
+    fn admission(&self) -> RequestAdmission {
         let outputs = self.outputs();
-        Admission {
+        RequestAdmission {
             intake: Intake::with_own_buffers(&self.ctx),
             sharing: self.sharing(&outputs),
             outputs,
@@ -170,11 +170,11 @@ impl Component {
         }
     }
 
-    fn outputs(&self) -> Outputs {
+    fn outputs(&self) -> SignalRouter {
         self.arguments.output.outputs(&self.ctx)
     }
 
-    fn sharing(&self, outputs: &Outputs) -> Option<Sharing> {
+    fn sharing(&self, outputs: &SignalRouter) -> Option<Sharing> {
         let keys = self.arguments.clustering.as_ref()?.keys()?;
         let signals = Signal::ALL.into_iter();
         let signals = signals.filter(|signal| !outputs.of(*signal).is_empty());
@@ -184,11 +184,11 @@ impl Component {
 
     fn identification(
         &self,
-        auth: Option<&Handler>,
+        auth: Option<&AuthHandler>,
         include_metadata: bool,
-    ) -> Result<Identification, ComponentError> {
-        let tenant = self.arguments.tenant.as_ref().map(Tenant::name);
-        Ok(Identification::new(
+    ) -> Result<ClientIdentifier, ComponentError> {
+        let tenant = self.arguments.tenant.as_ref().map(TenantBlock::name);
+        Ok(ClientIdentifier::new(
             auth,
             include_metadata,
             tenant.transpose()?,

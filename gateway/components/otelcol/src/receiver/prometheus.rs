@@ -29,14 +29,14 @@ use protos::{
     prometheus::to_otlp::{Dropped, Origin, convert},
 };
 
-use super::super::{DebugMetrics, Output, output::Outputs};
+use super::super::{DebugMetrics, OutputBlock, output::SignalRouter};
 
 /// Arguments of `otelcol.receiver.prometheus`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
     /// Where to send the metrics.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -46,7 +46,7 @@ pub struct Arguments {
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,
-    outputs: Outputs,
+    outputs: SignalRouter,
 }
 
 impl graph::Component for Component {
@@ -71,12 +71,12 @@ impl graph::Component for Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.convert_batch(batch))
     }
 }
 
 impl Component {
-    async fn take(&self, mut batch: Batch) -> Result<Staged, Refusal> {
+    async fn convert_batch(&self, mut batch: Batch) -> Result<Staged, Refusal> {
         let tenant = batch.context.tenant.clone();
         let unknown = Origin::default();
         let origin = batch.context.origin.take();

@@ -8,14 +8,14 @@ use engine::{
     graph::ComponentError,
     net::{
         Address, Server,
-        cors::Cors as CorsRules,
-        pings::Policy,
+        cors::CorsPolicy as CorsRules,
+        pings::PingPolicy,
         server::{CONNECTIONS, Limits, Versions},
     },
 };
 use syntax::ByteSize;
 
-use super::super::{Handler, ServerTlsBlock};
+use super::super::{AuthHandler, ServerTlsBlock};
 
 /// The gRPC message size limit if the argument is zero, which is gRPC's own default.
 const GRPC_MESSAGE_SIZE: u64 = 4 << 20;
@@ -40,7 +40,7 @@ pub struct UnknownCodecError(String);
 pub struct GrpcSettings {
     /// The handler of an `otelcol.auth` component that authenticates clients.
     #[attr]
-    pub auth: Option<Handler>,
+    pub auth: Option<AuthHandler>,
     /// Whether to pass request metadata to downstream components.
     #[attr(default = false)]
     pub include_metadata: bool,
@@ -68,7 +68,7 @@ pub struct GrpcSettings {
     pub write_buffer_size: Option<ByteSize>,
     /// Keepalive settings.
     #[block(default)]
-    pub keepalive: Keepalive,
+    pub keepalive: KeepaliveBlock,
     /// TLS settings. Without this block, connections are not encrypted.
     #[block]
     pub tls: Option<ServerTlsBlock>,
@@ -76,7 +76,7 @@ pub struct GrpcSettings {
 
 /// Keepalive settings of a gRPC server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Keepalive {
+pub struct KeepaliveBlock {
     /// Limits on client pings. Without this block, there are none.
     #[block]
     pub enforcement_policy: Option<EnforcementPolicy>,
@@ -122,7 +122,7 @@ pub struct ServerParameters {
 pub struct HttpSettings {
     /// The handler of an `otelcol.auth` component that authenticates clients.
     #[attr]
-    pub auth: Option<Handler>,
+    pub auth: Option<AuthHandler>,
     /// The accepted compression algorithms. The empty string means uncompressed.
     #[attr(default = ["", "gzip", "zstd", "zlib", "snappy", "deflate", "lz4"])]
     pub compression_algorithms: Vec<String>,
@@ -160,7 +160,7 @@ pub struct HttpSettings {
     pub write_timeout: Duration,
     /// CORS settings. Without this block, cross-origin requests are not allowed.
     #[block]
-    pub cors: Option<Cors>,
+    pub cors: Option<CorsBlock>,
     /// TLS settings. Without this block, connections are not encrypted.
     #[block]
     pub tls: Option<ServerTlsBlock>,
@@ -169,7 +169,7 @@ pub struct HttpSettings {
 /// CORS settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Cors {
+pub struct CorsBlock {
     /// Request headers to allow in addition to the CORS-safelisted ones. `*` allows all.
     #[attr(default = ["X-Requested-With"])]
     pub allowed_headers: Vec<String>,
@@ -223,7 +223,7 @@ impl GrpcSettings {
                 .keepalive
                 .enforcement_policy
                 .as_ref()
-                .map(|policy| Policy {
+                .map(|policy| PingPolicy {
                     min_time: policy.min_time,
                     permit_without_stream: policy.permit_without_stream,
                 }),
@@ -308,7 +308,7 @@ impl HttpSettings {
     }
 }
 
-impl Cors {
+impl CorsBlock {
     fn check(&self) -> Result<(), String> {
         self.rules().map(drop).map_err(|error| error.to_string())
     }

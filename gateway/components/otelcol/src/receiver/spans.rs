@@ -1,25 +1,27 @@
 //! The HTTP handler for spans in formats other than OTLP. It responds with 202 once they are on
 //! disk.
 
-use engine::net::answer::{Answer, only_post, plain, refuse};
+use engine::net::response::{Answer, only_post, plain, refuse};
 use http::{Method, StatusCode, request::Parts};
 use hyper::body::Incoming;
 use protos::Signal;
 
 use super::{
-    admission::Form,
+    admission::BodyFormat,
     http::{HttpIngest, RouteHandler},
 };
 
 /// Handles one path, or all if `path` is `None`. `form` returns the format of a request's body, or
 /// an error response.
-pub(super) struct Spans<F> {
+pub(super) struct SpanRouteHandler<F> {
     pub(super) ingest: HttpIngest,
     pub(super) path: Option<&'static str>,
     pub(super) form: F,
 }
 
-impl<F: Fn(&Parts) -> Result<Form, Box<Answer>> + Send + Sync + 'static> RouteHandler for Spans<F> {
+impl<F: Fn(&Parts) -> Result<BodyFormat, Box<Answer>> + Send + Sync + 'static> RouteHandler
+    for SpanRouteHandler<F>
+{
     fn ingest(&self) -> &HttpIngest {
         &self.ingest
     }
@@ -38,7 +40,9 @@ impl<F: Fn(&Parts) -> Result<Form, Box<Answer>> + Send + Sync + 'static> RouteHa
         }
         let form = (self.form)(head)?;
         let codec = ingest.codec(&head.headers)?;
-        let taken = ingest.take(Signal::Traces, form, codec, head, body).await;
+        let taken = ingest
+            .ingest_request(Signal::Traces, form, codec, head, body)
+            .await;
         Ok(match taken {
             Ok(_) => plain(StatusCode::ACCEPTED, ""),
             Err(refusal) => refuse(&refusal),

@@ -27,7 +27,7 @@ use common::clock;
 use engine::{
     batch::{Refusal, RefusalKind},
     net::{
-        answer::{Answer, delay, plain},
+        response::{Answer, delay, plain},
         url::query_pairs,
     },
 };
@@ -40,9 +40,9 @@ use protos::{
 use serde_json::json;
 
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output},
-    admission::Form,
-    http::{HttpIngest, Received, RouteHandler},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock},
+    admission::BodyFormat,
+    http::{HttpIngest, ReceivedRequest, RouteHandler},
     http_component::{HttpComponent, HttpReceiver, check},
     settings::HttpSettings,
 };
@@ -145,9 +145,9 @@ impl HttpReceiver for Arguments {
         &self.settings
     }
 
-    fn output(&self) -> Output {
+    fn output(&self) -> OutputBlock {
         let LogsAndMetrics { logs, metrics } = self.output.clone();
-        Output {
+        OutputBlock {
             logs,
             metrics,
             traces: Vec::new(),
@@ -204,7 +204,7 @@ impl RouteHandler for HecHandler {
             let form = self.raw(&head.uri, self.options(head), parse_failure.clone())?;
             let taken = self
                 .ingest
-                .take(Signal::Logs, form, codec, head, body)
+                .ingest_request(Signal::Logs, form, codec, head, body)
                 .await;
             taken.map(drop)
         } else {
@@ -256,7 +256,7 @@ impl HecHandler {
     async fn events(
         &self,
         first: Signal,
-        received: Received,
+        received: ReceivedRequest,
         options: Options,
         parse_failure: &ParseFailure,
     ) -> Result<(), Refusal> {
@@ -270,7 +270,7 @@ impl HecHandler {
         let has_others = Arc::<AtomicBool>::default();
         let form = |signal: Signal, has_others: Arc<AtomicBool>| {
             let (options, parse_failure) = (options.clone(), parse_failure.clone());
-            Form::Other(Arc::new(move |body, budget| {
+            BodyFormat::Other(Arc::new(move |body, budget| {
                 let events = splunk::events(signal, body, &options, budget);
                 let events = events.map_err(|failure| record_failure(&parse_failure, failure))?;
                 if events.has_others && !is_taken {
@@ -303,7 +303,7 @@ impl HecHandler {
         uri: &Uri,
         options: Options,
         parse_failure: ParseFailure,
-    ) -> Result<Form, Box<Answer>> {
+    ) -> Result<BodyFormat, Box<Answer>> {
         let get = |wanted: &str| {
             let mut pairs = query_pairs(uri.query().unwrap_or_default());
             pairs
@@ -319,7 +319,7 @@ impl HecHandler {
         let names = ["host", "source", "sourcetype", "index"];
         let origin = names.map(|name| get(name).unwrap_or_default());
         let by_line = self.arguments.splitting == SplitStrategy::Line;
-        Ok(Form::all_or_nothing(move |body, budget| {
+        Ok(BodyFormat::all_or_nothing(move |body, budget| {
             let origin = (origin.clone(), time);
             let body = splunk::raw(body, by_line, origin, &options, budget);
             body.map_err(|failure| record_failure(&parse_failure, failure))

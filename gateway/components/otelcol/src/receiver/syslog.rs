@@ -26,20 +26,20 @@
 
 use std::sync::Arc;
 
-use common::{ArgumentError, senders};
+use common::{ArgumentError, socket_listener};
 use engine::{
     graph::{self, ComponentContext, ComponentError},
-    net::{Address, tls::Encryption},
+    net::{Address, tls::ServerTlsHandle},
 };
 use futures::future::join;
-use stanza::{Pipeline, syslog::Framing};
+use stanza::{OperatorPipeline, syslog::FramingConfig};
 use syntax::{ByteSize, Object, Value};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{DebugMetrics, Output, ServerTlsBlock},
-    lines::{Listener, Settings},
-    operators::{Multiline, RetryOnFailure, Text, Trimming, pipeline},
+    super::{DebugMetrics, OutputBlock, ServerTlsBlock},
+    lines::{LineListener, LineSettings},
+    operators::{MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming, pipeline},
     tcplog::{check_address, check_log_size, encryption},
 };
 
@@ -64,34 +64,34 @@ pub struct Arguments {
     /// The trailer of messages without octet counting: `"LF"` or `"NUL"`. By default, both are
     /// accepted.
     #[attr]
-    non_transparent_framing_trailer: Option<Trailer>,
+    non_transparent_framing_trailer: Option<FrameTrailer>,
     /// What to do with a message that cannot be parsed: `"send"`, `"send_quiet"`, `"drop"` or
     /// `"drop_quiet"`.
     #[attr(default = OnError::Send)]
     on_error: OnError,
     /// The syslog format. Messages in the other format are detected and parsed too.
-    #[attr(default = Protocol::Rfc5424)]
-    protocol: Protocol,
+    #[attr(default = SyslogProtocol::Rfc5424)]
+    protocol: SyslogProtocol,
     /// The Collector's retry settings for entries that downstream components refuse.
     #[block(unused = "TCP senders are blocked until their messages are accepted")]
     retry_on_failure: Option<RetryOnFailure>,
     /// Enables and configures the TCP listener.
     #[block]
-    tcp: Option<Tcp>,
+    tcp: Option<TcpBlock>,
     /// Enables and configures the UDP listener.
     #[block]
-    udp: Option<Udp>,
+    udp: Option<UdpBlock>,
     /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
     /// Where to send the logs.
     #[block]
-    output: Output,
+    output: OutputBlock,
 }
 
 /// The syslog format.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Protocol {
+pub enum SyslogProtocol {
     /// RFC 3164 (BSD syslog).
     #[keyword("rfc3164")]
     Rfc3164,
@@ -102,7 +102,7 @@ pub enum Protocol {
 
 /// The byte that ends a message.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trailer {
+pub enum FrameTrailer {
     /// A line feed.
     #[keyword("LF")]
     LineFeed,
@@ -131,7 +131,7 @@ pub enum OnError {
 /// The TCP listener.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Tcp {
+pub struct TcpBlock {
     /// `host:port` to listen on.
     #[attr]
     listen_address: String,
@@ -139,7 +139,7 @@ pub struct Tcp {
     #[attr(default = "1MiB")]
     max_log_size: ByteSize,
     #[squash]
-    lines: Lines,
+    lines: FramingSettings,
     /// TLS settings. Without this block, connections are not encrypted.
     #[block]
     tls: Option<ServerTlsBlock>,
@@ -148,20 +148,20 @@ pub struct Tcp {
 /// The UDP listener.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Udp {
+pub struct UdpBlock {
     /// `host:port` to listen on.
     #[attr]
     listen_address: String,
     #[squash]
-    lines: Lines,
+    lines: FramingSettings,
     /// The Collector's concurrency settings for reading datagrams.
     #[block(name = "async", unused = "datagrams are read as fast as they arrive")]
-    readers: Option<Async>,
+    readers: Option<AsyncBlock>,
 }
 
 /// The Collector's concurrency settings for reading datagrams.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Async {
+pub struct AsyncBlock {
     /// Maximum number of queued datagrams.
     #[attr(default = 100)]
     max_queue_length: i64,
@@ -175,7 +175,7 @@ pub struct Async {
 
 /// How input is split into messages.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Lines {
+pub struct FramingSettings {
     /// Whether to add the local and peer addresses as `net.*` attributes.
     #[attr(default = false)]
     add_attributes: bool,
@@ -186,13 +186,13 @@ pub struct Lines {
     #[attr(default = false)]
     one_log_per_packet: bool,
     #[squash]
-    trimming: Trimming,
+    trimming: WhitespaceTrimming,
     /// How messages are delimited if their framing does not determine it.
     #[block]
-    multiline: Option<Multiline>,
+    multiline: Option<MultilineBlock>,
 }
 
-impl Tcp {
+impl TcpBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         check_address(&self.listen_address)
             .map_err(|why| ArgumentError::new("listen_address", why))?;
@@ -201,7 +201,7 @@ impl Tcp {
     }
 }
 
-impl Udp {
+impl UdpBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         check_address(&self.listen_address)
             .map_err(|why| ArgumentError::new("listen_address", why))?;
@@ -209,9 +209,9 @@ impl Udp {
     }
 }
 
-impl Lines {
+impl FramingSettings {
     fn check(&self) -> Result<(), ArgumentError> {
-        let text = Text::new(&self.encoding).map(drop);
+        let text = TextEncoding::new(&self.encoding).map(drop);
         text.map_err(|why| ArgumentError::new("encoding", why))
     }
 }
@@ -227,12 +227,12 @@ impl Arguments {
     }
 
     /// Builds the syslog parser.
-    fn operators(&self) -> Result<Pipeline, String> {
+    fn operators(&self) -> Result<OperatorPipeline, String> {
         let text = |text: &str| Value::from(text);
         let mut operator = Object::default();
         let protocol = match self.protocol {
-            Protocol::Rfc3164 => "rfc3164",
-            Protocol::Rfc5424 => "rfc5424",
+            SyslogProtocol::Rfc3164 => "rfc3164",
+            SyslogProtocol::Rfc5424 => "rfc5424",
         };
         let on_error = match self.on_error {
             OnError::Send => "send",
@@ -251,7 +251,7 @@ impl Arguments {
             operator.insert(name, value);
         }
         if let Some(trailer) = self.non_transparent_framing_trailer {
-            let trailer = if trailer == Trailer::Zero {
+            let trailer = if trailer == FrameTrailer::Zero {
                 "NUL"
             } else {
                 "LF"
@@ -263,23 +263,23 @@ impl Arguments {
 
     fn settings(
         &self,
-        lines: &Lines,
+        lines: &FramingSettings,
         bytes_max: usize,
         is_datagram: bool,
-    ) -> Result<Settings, ComponentError> {
+    ) -> Result<LineSettings, ComponentError> {
         let is_text = lines.multiline.is_some() || lines.one_log_per_packet;
-        let framing = Framing {
+        let framing = FramingConfig {
             end: match self.non_transparent_framing_trailer {
-                Some(Trailer::Zero) => 0,
+                Some(FrameTrailer::Zero) => 0,
                 _ => b'\n',
             },
             is_raw: false,
             is_datagram,
             message_bytes_max: bytes_max,
         };
-        Ok(Settings {
+        Ok(LineSettings {
             split: lines.trimming.split(lines.multiline.as_ref(), bytes_max)?,
-            text: Text::new(&lines.encoding)?,
+            text: TextEncoding::new(&lines.encoding)?,
             is_whole: lines.one_log_per_packet,
             framing: (!is_text).then_some(framing),
             operators: self.operators()?,
@@ -323,7 +323,7 @@ impl graph::Component for Component {
                 let settings = arguments.settings(&tcp.lines, bytes_max, false)?;
                 let encryption = encryption(tcp.tls.as_ref())?;
                 let listener =
-                    Listener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
+                    LineListener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
                 let socket = open(Address::Tcp(tcp.listen_address.clone())).await?;
                 Some((Arc::new(listener), socket))
             }
@@ -332,16 +332,16 @@ impl graph::Component for Component {
             None => None,
             Some(udp) => {
                 let settings = arguments.settings(&udp.lines, usize::MAX, true)?;
-                let encryption = Encryption::from(None);
+                let encryption = ServerTlsHandle::from(None);
                 let listener =
-                    Listener::new(ctx, &arguments.output, encryption, settings, "IP.UDP");
+                    LineListener::new(ctx, &arguments.output, encryption, settings, "IP.UDP");
                 let socket = open(Address::Udp(udp.listen_address.clone())).await?;
                 Some((Arc::new(listener), socket))
             }
         };
         let connections = async {
             if let Some((listener, socket)) = tcp {
-                senders::serve(listener, socket, stop.clone()).await;
+                socket_listener::serve(listener, socket, stop.clone()).await;
             }
         };
         let datagrams = async {
@@ -376,7 +376,7 @@ mod tests {
         let arguments = check(tcp).unwrap();
         assert_eq!(
             (arguments.protocol, arguments.on_error),
-            (Protocol::Rfc5424, OnError::Send)
+            (SyslogProtocol::Rfc5424, OnError::Send)
         );
         for (text, words) in [
             ("", "tcp"),

@@ -21,18 +21,18 @@
 
 use std::sync::Arc;
 
-use common::{ArgumentError, senders};
+use common::{ArgumentError, socket_listener};
 use engine::{
     graph::{self, ComponentContext, ComponentError},
-    net::{Address, listener::has_port, tls::Encryption},
+    net::{Address, listener::has_port, tls::ServerTlsHandle},
 };
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{DebugMetrics, Output, ServerTlsBlock},
-    lines::{Listener, Settings},
-    operators::{Multiline, RetryOnFailure, Text, Trimming, pipeline},
+    super::{DebugMetrics, OutputBlock, ServerTlsBlock},
+    lines::{LineListener, LineSettings},
+    operators::{MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming, pipeline},
 };
 
 /// The minimum value of `max_log_size`.
@@ -68,7 +68,7 @@ pub struct Arguments {
     one_log_per_packet: bool,
     /// How multi-line entries are delimited.
     #[block]
-    multiline: Option<Multiline>,
+    multiline: Option<MultilineBlock>,
     /// The Collector's retry settings for entries that downstream components refuse.
     #[block(unused = "senders are blocked until their lines are accepted")]
     retry_on_failure: Option<RetryOnFailure>,
@@ -80,7 +80,7 @@ pub struct Arguments {
     debug_metrics: Option<DebugMetrics>,
     /// Where to send the logs.
     #[block]
-    output: Output,
+    output: OutputBlock,
 }
 
 /// Validates `max_log_size`.
@@ -102,7 +102,7 @@ pub(super) fn check_address(address: &str) -> Result<(), ListenerError> {
 }
 
 /// Loads the TLS settings.
-pub(super) fn encryption(tls: Option<&ServerTlsBlock>) -> Result<Encryption, ComponentError> {
+pub(super) fn encryption(tls: Option<&ServerTlsBlock>) -> Result<ServerTlsHandle, ComponentError> {
     let tls = tls.map(|tls| tls.server_with_alpn(&[])).transpose()?;
     Ok(tls.into())
 }
@@ -112,15 +112,15 @@ impl Arguments {
         check_address(&self.listen_address)
             .map_err(|why| ArgumentError::new("listen_address", why))?;
         check_log_size(self.max_log_size).map_err(|why| ArgumentError::new("max_log_size", why))?;
-        let text = Text::new(&self.encoding).map(drop);
+        let text = TextEncoding::new(&self.encoding).map(drop);
         text.map_err(|why| ArgumentError::new("encoding", why))
     }
 
-    fn settings(&self) -> Result<Settings, ComponentError> {
+    fn settings(&self) -> Result<LineSettings, ComponentError> {
         let bytes_max = usize::try_from(self.max_log_size.bytes()).unwrap_or(usize::MAX);
-        Ok(Settings {
-            split: Trimming::default().split(self.multiline.as_ref(), bytes_max)?,
-            text: Text::new(&self.encoding)?,
+        Ok(LineSettings {
+            split: WhitespaceTrimming::default().split(self.multiline.as_ref(), bytes_max)?,
+            text: TextEncoding::new(&self.encoding)?,
             is_whole: self.one_log_per_packet,
             framing: None,
             operators: pipeline(&[]).map_err(|error| error.source)?,
@@ -158,9 +158,9 @@ impl graph::Component for Component {
         let (arguments, ctx) = (&self.arguments, &self.ctx);
         let address = Address::Tcp(arguments.listen_address.clone());
         let (settings, encryption) = (arguments.settings()?, encryption(arguments.tls.as_ref())?);
-        let listener = Listener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
+        let listener = LineListener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
         let socket = ctx.services().listeners().open(&address).await?;
-        senders::serve(Arc::new(listener), socket, stop).await;
+        socket_listener::serve(Arc::new(listener), socket, stop).await;
         Ok(())
     }
 }

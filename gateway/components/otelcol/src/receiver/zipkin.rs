@@ -20,17 +20,17 @@
 use std::sync::Arc;
 
 use common::clock;
-use engine::net::answer::Answer;
+use engine::net::response::Answer;
 use http::{HeaderMap, request::Parts};
 use protos::zipkin::{Format, Options, translate};
 
 use super::{
-    super::{DebugMetrics, Output},
-    admission::Form,
+    super::{DebugMetrics, OutputBlock},
+    admission::BodyFormat,
     http::{HttpIngest, RouteHandler, content_type},
     http_component::{HttpComponent, HttpReceiver, check},
     settings::HttpSettings,
-    spans::Spans,
+    spans::SpanRouteHandler,
 };
 
 /// Arguments of `otelcol.receiver.zipkin`.
@@ -47,7 +47,7 @@ pub struct Arguments {
     settings: HttpSettings,
     /// Where to send the spans.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -65,13 +65,13 @@ impl HttpReceiver for Arguments {
         &self.settings
     }
 
-    fn output(&self) -> Output {
+    fn output(&self) -> OutputBlock {
         self.output.clone()
     }
 
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
         let parse_string_tags = self.parse_string_tags;
-        Spans {
+        SpanRouteHandler {
             ingest,
             path: None,
             form: move |head: &Parts| Ok::<_, Box<Answer>>(form(head, parse_string_tags)),
@@ -80,9 +80,9 @@ impl HttpReceiver for Arguments {
 }
 
 /// Returns the translator for a request.
-fn form(head: &Parts, parse_string_tags: bool) -> Form {
+fn form(head: &Parts, parse_string_tags: bool) -> BodyFormat {
     let format = format(head.uri.path(), &head.headers);
-    Form::Other(Arc::new(move |body, budget| {
+    BodyFormat::Other(Arc::new(move |body, budget| {
         let options = Options {
             parse_string_tags,
             now: clock::nanoseconds(),

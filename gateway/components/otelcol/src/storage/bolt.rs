@@ -26,7 +26,7 @@ const DEPTH_MAX: usize = 64;
 
 /// A top-level bucket.
 #[derive(Debug)]
-pub(super) struct Bucket {
+pub(super) struct BoltBucket {
     pages: PageReader,
     root: BoltPage,
 }
@@ -48,7 +48,7 @@ struct BoltMeta {
     transaction: u64,
 }
 
-impl Bucket {
+impl BoltBucket {
     /// Opens the bucket `name`, or returns `None` if it does not exist.
     ///
     /// # Errors

@@ -25,7 +25,7 @@ use engine::graph::{self, ComponentContext, ComponentError};
 
 use super::super::{
     DebugMetrics,
-    handler::{Handler, HandlerExports},
+    handler::{AuthHandler, HandlerExports},
 };
 
 /// Arguments of `otelcol.storage.file`.
@@ -56,7 +56,7 @@ pub struct Arguments {
     timeout: Duration,
     /// File compaction settings.
     #[block(unused = "the WAL reclaims space automatically")]
-    compaction: Option<Compaction>,
+    compaction: Option<CompactionBlock>,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -65,7 +65,7 @@ pub struct Arguments {
 /// File compaction settings. The WAL reclaims space automatically.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Compaction {
+pub struct CompactionBlock {
     /// How often to check whether online compaction is needed.
     #[attr(default = "5s")]
     check_interval: Duration,
@@ -106,7 +106,7 @@ impl Arguments {
     }
 }
 
-impl Compaction {
+impl CompactionBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.max_transaction_size < 0 {
             return Err(ArgumentError::new(
@@ -127,7 +127,7 @@ impl Compaction {
 /// The `otelcol.storage.file` component.
 #[derive(Debug)]
 pub struct Component {
-    handler: Handler,
+    handler: AuthHandler,
 }
 
 impl graph::Component for Component {
@@ -141,7 +141,7 @@ impl graph::Component for Component {
         let usual = || Some(ctx.services().storage()?.join(&**ctx.id()));
         let folder = directory.map(PathBuf::from).or_else(usual);
         Ok(Self {
-            handler: Handler::of_storage(ctx.id(), folder),
+            handler: AuthHandler::of_storage(ctx.id(), folder),
         })
     }
 

@@ -7,7 +7,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use prost::Message;
 use serde_json::{Deserializer, Value};
 
-use super::{BUCKET, bolt::Bucket, find_storage_files};
+use super::{BUCKET, bolt::BoltBucket, find_storage_files};
 
 const KEY: &str = "file_input.knownFiles";
 
@@ -76,7 +76,7 @@ impl KnownFiles {
     }
 
     fn read(path: &Path) -> io::Result<Vec<KnownFile>> {
-        let bucket = Bucket::open(File::open(path)?, BUCKET)?;
+        let bucket = BoltBucket::open(File::open(path)?, BUCKET)?;
         match bucket.map(|bucket| bucket.get(KEY)).transpose()?.flatten() {
             Some(list) if list.first().is_some_and(u8::is_ascii_digit) => of_json(&list),
             Some(list) => Ok(KnownFileList::decode(&*list)

@@ -3,7 +3,7 @@
 mod bolt;
 pub mod file;
 pub(crate) mod known_files;
-pub(crate) mod unsent;
+pub(crate) mod queue_import;
 
 use std::{
     fs, io,

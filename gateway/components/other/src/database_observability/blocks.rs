@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use collectors::observability::Provider;
+use collectors::observability::ProviderInfo;
 use common::{ArgumentError, ArgumentWarning};
 
 /// The cloud provider that hosts the database. Set at most one block.
@@ -11,18 +11,18 @@ use common::{ArgumentError, ArgumentWarning};
 pub(super) struct CloudProvider {
     /// Amazon Web Services.
     #[block]
-    aws: Option<Aws>,
+    aws: Option<AwsBlock>,
     /// Microsoft Azure.
     #[block]
-    azure: Option<Azure>,
+    azure: Option<AzureBlock>,
     /// Google Cloud.
     #[block]
-    gcp: Option<Gcp>,
+    gcp: Option<GcpBlock>,
 }
 
 /// A database in Amazon Web Services.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Aws {
+pub(super) struct AwsBlock {
     /// The database's Amazon Resource Name, such as `arn:aws:rds:eu-west-1:123456789012:db:orders`.
     #[attr]
     arn: String,
@@ -30,7 +30,7 @@ pub(super) struct Aws {
 
 /// A database in Azure.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Azure {
+pub(super) struct AzureBlock {
     /// The subscription's id.
     #[attr]
     subscription_id: String,
@@ -44,7 +44,7 @@ pub(super) struct Azure {
 
 /// A database in Google Cloud.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Gcp {
+pub(super) struct GcpBlock {
     /// The instance, `project:region:instance`.
     #[attr]
     connection_name: String,
@@ -87,10 +87,13 @@ impl CloudProvider {
     }
 
     /// Returns the provider, if its block can be parsed.
-    pub(super) fn provider(&self) -> Option<Provider> {
-        let aws = self.aws.as_ref().and_then(|aws| Provider::aws(&aws.arn));
+    pub(super) fn provider(&self) -> Option<ProviderInfo> {
+        let aws = self
+            .aws
+            .as_ref()
+            .and_then(|aws| ProviderInfo::aws(&aws.arn));
         let azure = self.azure.as_ref().map(|azure| {
-            Provider::azure(
+            ProviderInfo::azure(
                 &azure.subscription_id,
                 &azure.resource_group,
                 &azure.server_name,
@@ -99,20 +102,20 @@ impl CloudProvider {
         let gcp = self
             .gcp
             .as_ref()
-            .and_then(|gcp| Provider::gcp(&gcp.connection_name));
+            .and_then(|gcp| ProviderInfo::gcp(&gcp.connection_name));
         aws.or(azure).or(gcp)
     }
 }
 
 /// Which collectors run.
-pub(super) struct Choice<'a> {
+pub(super) struct CollectorSelection<'a> {
     pub(super) enabled: &'a [String],
     pub(super) disabled: &'a [String],
     /// The available collectors and whether each is enabled by default.
     pub(super) known: &'static [(&'static str, bool)],
 }
 
-impl Choice<'_> {
+impl CollectorSelection<'_> {
     /// Whether a collector runs. As in Alloy, enabling takes precedence over disabling.
     pub(super) fn has(&self, name: &str) -> bool {
         let names = |list: &[String]| list.iter().any(|other| other == name);

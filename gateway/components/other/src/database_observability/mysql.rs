@@ -56,10 +56,10 @@ use std::{
 };
 
 use collectors::{
-    mysql::Source,
+    mysql::DataSource,
     observability::{
         EXCLUDED,
-        mysql::{ObservedServer, Options, Plans, Samples},
+        mysql::{ExplainPlanOptions, MysqlObserverOptions, ObservedServer, QuerySampleOptions},
     },
 };
 use common::{ArgumentError, ArgumentWarning, receivers::loki::LogsReceiver, sharding::Clustering};
@@ -72,8 +72,8 @@ use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    blocks::{Choice, CloudProvider, check_interval, check_ratio},
-    watch::{Database, Watch},
+    blocks::{CloudProvider, CollectorSelection, check_interval, check_ratio},
+    watch::{DatabaseMonitor, MonitoredDatabase},
 };
 
 /// The available collectors and whether each is enabled by default.
@@ -146,7 +146,7 @@ pub struct Arguments {
     explain_plans: ExplainPlans,
     /// Configures collection of queries blocked by locks.
     #[block(default)]
-    locks: Locks,
+    locks: LocksBlock,
     /// Configures collection of query samples and wait events.
     #[block(default)]
     query_samples: QuerySamples,
@@ -242,7 +242,7 @@ pub struct ExplainPlans {
 /// Configures collection of queries blocked by locks.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Locks {
+pub struct LocksBlock {
     /// How often to collect locks.
     #[attr(default = "30s")]
     collect_interval: Duration,
@@ -325,7 +325,7 @@ impl ExplainPlans {
     }
 }
 
-impl Locks {
+impl LocksBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         check_interval(self.collect_interval)
     }
@@ -359,8 +359,8 @@ impl HealthCheck {
     }
 }
 
-fn source(name: &Secret) -> Result<Source, ArgumentError> {
-    Source::parse(name.expose()).map_err(|error| ArgumentError::new("data_source_name", error))
+fn source(name: &Secret) -> Result<DataSource, ArgumentError> {
+    DataSource::parse(name.expose()).map_err(|error| ArgumentError::new("data_source_name", error))
 }
 
 impl Arguments {
@@ -442,8 +442,8 @@ impl Arguments {
         found
     }
 
-    fn choice(&self) -> Choice<'_> {
-        Choice {
+    fn choice(&self) -> CollectorSelection<'_> {
+        CollectorSelection {
             enabled: &self.enable_collectors,
             disabled: &self.disable_collectors,
             known: COLLECTORS,
@@ -464,12 +464,16 @@ impl Arguments {
             .collect()
     }
 
-    fn options(&self, source: Source, provider: Option<&CloudProvider>) -> Options {
+    fn options(
+        &self,
+        source: DataSource,
+        provider: Option<&CloudProvider>,
+    ) -> MysqlObserverOptions {
         let choice = self.choice();
         let is_allowed = self.allow_update_performance_schema_settings;
         let samples = &self.query_samples;
         let sets_up = samples.auto_enable_setup_consumers && is_allowed;
-        let samples = Samples {
+        let samples = QuerySampleOptions {
             interval: samples.collect_interval,
             shows_texts: samples.disable_query_redaction,
             statement_min: samples.sample_min_duration,
@@ -478,7 +482,7 @@ impl Arguments {
             sets_up: sets_up.then_some(samples.setup_consumers_check_interval),
         };
         let plans = &self.explain_plans;
-        let plans = Plans {
+        let plans = ExplainPlanOptions {
             interval: plans.collect_interval,
             ratio: plans.per_collect_ratio,
             lookback: plans.initial_lookback,
@@ -492,7 +496,7 @@ impl Arguments {
         );
         let schema = self.schema_details.collect_interval;
         let consumers = self.setup_consumers.collect_interval;
-        Options {
+        MysqlObserverOptions {
             source,
             provider: provider.and_then(CloudProvider::provider),
             excluded_schemas: self.exclude_schemas.clone(),
@@ -519,7 +523,7 @@ pub struct Exports {
 /// The `database_observability.mysql` component.
 #[derive(Debug)]
 pub struct Component {
-    watch: Watch<ObservedServer>,
+    watch: DatabaseMonitor<ObservedServer>,
 }
 
 impl graph::Component for Component {
@@ -537,7 +541,7 @@ impl graph::Component for Component {
             };
             let observer =
                 ObservedServer::new(arguments.options(source.clone(), provider), exporter);
-            databases.push(Database {
+            databases.push(MonitoredDatabase {
                 name: name.to_owned(),
                 instance: source.instance(),
                 provider: observer.provider(),
@@ -552,7 +556,7 @@ impl graph::Component for Component {
             ..
         } = arguments;
         Ok(Self {
-            watch: Watch::new(ctx, forward_to, clustering, databases),
+            watch: DatabaseMonitor::new(ctx, forward_to, clustering, databases),
         })
     }
 

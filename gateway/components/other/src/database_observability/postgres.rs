@@ -54,9 +54,12 @@ use std::{
 use collectors::{
     observability::{
         EXCLUDED,
-        postgres::{EXCLUDED_USERS, ObservedServer, Options, Samples, errors::ParsedLogLine},
+        postgres::{
+            EXCLUDED_USERS, ObservedServer, PostgresObserverOptions, QuerySampleOptions,
+            errors::ParsedLogLine,
+        },
     },
-    postgres::Source,
+    postgres::DataSource,
 };
 use common::{ArgumentError, ArgumentWarning, receivers::loki::LogsReceiver};
 use engine::{
@@ -70,8 +73,8 @@ use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    blocks::{Choice, CloudProvider, check_interval, check_ratio},
-    watch::{Database, Watch},
+    blocks::{CloudProvider, CollectorSelection, check_interval, check_ratio},
+    watch::{DatabaseMonitor, MonitoredDatabase},
 };
 
 /// The available collectors. All are enabled by default.
@@ -133,7 +136,7 @@ pub struct Arguments {
     health_check: HealthCheck,
     /// Errors in the server's log.
     #[block(default)]
-    logs: Logs,
+    logs: LogsBlock,
     /// Configures the embedded metrics exporter. It uses this component's data source instead of
     /// `data_source_names`.
     #[block]
@@ -212,7 +215,7 @@ pub struct HealthCheck {
 
 /// Errors in the server's log.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Logs {
+pub struct LogsBlock {
     /// Reports each error as `error_message` with its `query_fingerprint`, which is also added to
     /// `query_association`. Otherwise errors are only counted.
     #[attr(default = false)]
@@ -279,23 +282,23 @@ impl Arguments {
         found
     }
 
-    fn source(&self) -> Result<Source, ArgumentError> {
-        let source = Source::parse(self.data_source_name.expose());
+    fn source(&self) -> Result<DataSource, ArgumentError> {
+        let source = DataSource::parse(self.data_source_name.expose());
         source.map_err(|error| ArgumentError::new("data_source_name", error))
     }
 
-    fn choice(&self) -> Choice<'_> {
-        Choice {
+    fn choice(&self) -> CollectorSelection<'_> {
+        CollectorSelection {
             enabled: &self.enable_collectors,
             disabled: &self.disable_collectors,
             known: COLLECTORS,
         }
     }
 
-    fn options(&self, source: Source) -> Options {
+    fn options(&self, source: DataSource) -> PostgresObserverOptions {
         let choice = self.choice();
         let samples = &self.query_samples;
-        let samples = Samples {
+        let samples = QuerySampleOptions {
             interval: samples.collect_interval,
             shows_texts: samples.disable_query_redaction,
             excludes_self: samples.exclude_current_user,
@@ -305,7 +308,7 @@ impl Arguments {
         let statements = (details.collect_interval, details.statements_limit);
         let plans = (plans.collect_interval, plans.per_collect_ratio);
         let schema = self.schema_details.collect_interval;
-        Options {
+        PostgresObserverOptions {
             source,
             provider: self
                 .cloud_provider
@@ -338,7 +341,7 @@ pub struct Exports {
 /// The `database_observability.postgres` component.
 #[derive(Debug)]
 pub struct Component {
-    watch: Watch<ObservedServer>,
+    watch: DatabaseMonitor<ObservedServer>,
 }
 
 impl graph::Component for Component {
@@ -355,7 +358,7 @@ impl graph::Component for Component {
             None => Some(exporter::usual(source.clone(), excluded)),
         };
         let observer = ObservedServer::new(options, exporter);
-        let database = Database {
+        let database = MonitoredDatabase {
             name: String::new(),
             instance: source.instance(),
             provider: observer.provider(),
@@ -364,7 +367,7 @@ impl graph::Component for Component {
             look: Mutex::default(),
         };
         Ok(Self {
-            watch: Watch::new(ctx, arguments.forward_to, None, vec![database]),
+            watch: DatabaseMonitor::new(ctx, arguments.forward_to, None, vec![database]),
         })
     }
 

@@ -9,12 +9,13 @@ use std::{
 };
 
 use collectors::observability::{
-    CONNECTION_INFO, EventSender, Identity, Line, Observer, ObserverEvent, Provider,
+    CONNECTION_INFO, DatabaseObserver, EventSender, LogLine, ObserverEvent, ProviderInfo,
+    ServerIdentity,
 };
 use common::{
-    outlet::{Attached, Outlet, Refused},
     receivers::loki::LogsReceiver,
     sharding::{Clustering, Shard},
+    source_output::{AttachedState, PipelineRefused, SourceOutput},
     time::now,
 };
 use engine::{
@@ -46,42 +47,42 @@ const SHOWN: usize = 3;
 
 /// Databases of one component.
 #[derive(Debug)]
-pub(super) struct Watch<O> {
+pub(super) struct DatabaseMonitor<O> {
     ctx: ComponentContext,
     forward_to: Vec<LogsReceiver>,
     clustering: Option<Clustering>,
-    databases: Vec<Arc<Database<O>>>,
+    databases: Vec<Arc<MonitoredDatabase<O>>>,
     /// Server identities by instance. Kept across reloads so that scraping continues.
-    identities: Arc<Identities>,
+    identities: Arc<ServerIdentities>,
     /// Collector errors by database and collector name.
     failures: Mutex<BTreeMap<(String, &'static str), String>>,
 }
 
 #[derive(Debug, Default)]
-struct Identities(Mutex<BTreeMap<String, Identity>>);
+struct ServerIdentities(Mutex<BTreeMap<String, ServerIdentity>>);
 
 /// A database.
-pub(super) struct Database<O> {
+pub(super) struct MonitoredDatabase<O> {
     /// Empty if the component has only one database.
     pub(super) name: String,
     /// The value of the `instance` label.
     pub(super) instance: String,
-    pub(super) provider: Option<Provider>,
+    pub(super) provider: Option<ProviderInfo>,
     /// Targets of external exporters for this database.
     pub(super) targets: Vec<Target>,
     pub(super) observer: O,
     /// The metrics collection in flight, shared by concurrent scrapes.
-    pub(super) look: Mutex<Option<WeakShared<Looking>>>,
+    pub(super) look: Mutex<Option<WeakShared<IdentityLookup>>>,
 }
 
-type Looking = BoxFuture<'static, Result<MetricsEndpoint, String>>;
+type IdentityLookup = BoxFuture<'static, Result<MetricsEndpoint, String>>;
 
-impl<O: Observer> Watch<O> {
+impl<O: DatabaseObserver> DatabaseMonitor<O> {
     pub(super) fn new(
         ctx: ComponentContext,
         forward_to: Vec<LogsReceiver>,
         clustering: Option<Clustering>,
-        databases: Vec<Database<O>>,
+        databases: Vec<MonitoredDatabase<O>>,
     ) -> Self {
         Self {
             identities: ctx.reload_state(),
@@ -119,10 +120,12 @@ impl<O: Observer> Watch<O> {
             .iter()
             .map(|database| {
                 let (shown, identities) = (database.clone(), self.identities.clone());
-                metrics_endpoints.open(&self.path(database), move |_| shown.look(&identities))
+                metrics_endpoints.open(&self.path(database), move |_| {
+                    shown.lookup_identity(&identities)
+                })
             })
             .collect();
-        let outlet = Outlet::new(&self.ctx, &self.forward_to);
+        let outlet = SourceOutput::new(&self.ctx, &self.forward_to);
         let (mine, others): (Vec<_>, Vec<_>) =
             self.databases.iter().map(|_| watch::channel(false)).unzip();
         let followed = self.databases.iter().zip(others);
@@ -160,9 +163,9 @@ impl<O: Observer> Watch<O> {
     /// Monitors a database while this node owns it.
     async fn follow(
         &self,
-        database: &Database<O>,
+        database: &MonitoredDatabase<O>,
         mut is_mine: watch::Receiver<bool>,
-        outlet: &Outlet,
+        outlet: &SourceOutput,
         publish: &(impl Fn() + Sync),
     ) {
         while is_mine.wait_for(|is_mine| *is_mine).await.is_ok() {
@@ -176,10 +179,15 @@ impl<O: Observer> Watch<O> {
         }
     }
 
-    async fn watch(&self, database: &Database<O>, outlet: &Outlet, publish: &(impl Fn() + Sync)) {
+    async fn watch(
+        &self,
+        database: &MonitoredDatabase<O>,
+        outlet: &SourceOutput,
+        publish: &(impl Fn() + Sync),
+    ) {
         loop {
             let identity = database.observer.identify().await;
-            self.note(
+            self.record_result(
                 database,
                 "connection",
                 identity.as_ref().err().map(ToString::to_string),
@@ -203,18 +211,18 @@ impl<O: Observer> Watch<O> {
     /// Handles observer events until the server's identity changes.
     async fn listen(
         &self,
-        database: &Database<O>,
-        identity: &Identity,
+        database: &MonitoredDatabase<O>,
+        identity: &ServerIdentity,
         mut told: Receiver<ObserverEvent>,
-        outlet: &Outlet,
+        outlet: &SourceOutput,
     ) {
         let mut was_away = false;
         while let Some(told) = told.recv().await {
             let (collector, error) = match told {
                 ObserverEvent::Lines(lines) => {
                     let lines = database.streams(identity, lines);
-                    let forwarded = outlet.forward(lines, Attached::default()).await;
-                    forwarded.unwrap_or_else(Refused::skip);
+                    let forwarded = outlet.forward(lines, AttachedState::default()).await;
+                    forwarded.unwrap_or_else(PipelineRefused::skip);
                     continue;
                 }
                 ObserverEvent::Looked { collector, error } => (collector, error),
@@ -227,12 +235,17 @@ impl<O: Observer> Watch<O> {
                     return;
                 }
             }
-            self.note(database, collector, error);
+            self.record_result(database, collector, error);
         }
     }
 
     /// Records a collector's result and reports any change.
-    fn note(&self, database: &Database<O>, collector: &'static str, error: Option<String>) {
+    fn record_result(
+        &self,
+        database: &MonitoredDatabase<O>,
+        collector: &'static str,
+        error: Option<String>,
+    ) {
         let mut failures = lock(&self.failures);
         let key = (database.instance.clone(), collector);
         let changed = match error {
@@ -258,7 +271,7 @@ impl<O: Observer> Watch<O> {
     }
 
     /// Returns the URL path segment of a database.
-    fn path(&self, database: &Database<O>) -> String {
+    fn path(&self, database: &MonitoredDatabase<O>) -> String {
         match &*database.name {
             "" => self.ctx.id().to_string(),
             name => format!("{}/db/{name}", self.ctx.id()),
@@ -266,9 +279,9 @@ impl<O: Observer> Watch<O> {
     }
 }
 
-impl<O: Observer> Database<O> {
+impl<O: DatabaseObserver> MonitoredDatabase<O> {
     /// Returns the internal and external targets, with labels that identify the server.
-    fn labelled(&self, path: &str, identity: &Identity) -> Vec<Target> {
+    fn labelled(&self, path: &str, identity: &ServerIdentity) -> Vec<Target> {
         let own = Target::new([
             ("__address__", IN_PROCESS_ADDRESS),
             ("__scheme__", "http"),
@@ -276,7 +289,7 @@ impl<O: Observer> Database<O> {
             ("instance", &*self.instance),
             ("job", JOB),
         ]);
-        let provider = self.provider.iter().flat_map(Provider::labels);
+        let provider = self.provider.iter().flat_map(ProviderInfo::labels);
         let server: Vec<_> = provider.chain([("server_id", &*identity.id)]).collect();
         let targets = std::iter::once(&own).chain(&self.targets);
         let labelled =
@@ -284,7 +297,7 @@ impl<O: Observer> Database<O> {
         labelled.collect()
     }
 
-    fn streams(&self, identity: &Identity, lines: Vec<Line>) -> Loki {
+    fn streams(&self, identity: &ServerIdentity, lines: Vec<LogLine>) -> Loki {
         let labels = |op: &'static str| {
             let labels = [
                 ("instance", &*self.instance),
@@ -308,7 +321,10 @@ impl<O: Observer> Database<O> {
     }
 
     /// Joins the collection in flight or starts one.
-    fn look(self: &Arc<Self>, identities: &Arc<Identities>) -> Shared<Looking> {
+    fn lookup_identity(
+        self: &Arc<Self>,
+        identities: &Arc<ServerIdentities>,
+    ) -> Shared<IdentityLookup> {
         let mut under_way = lock(&self.look);
         let running = under_way.as_ref().and_then(WeakShared::upgrade);
         if let Some(look) = running.filter(|look| look.peek().is_none()) {
@@ -330,7 +346,7 @@ impl<O: Observer> Database<O> {
     }
 }
 
-impl<O: fmt::Debug> fmt::Debug for Database<O> {
+impl<O: fmt::Debug> fmt::Debug for MonitoredDatabase<O> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.observer.fmt(formatter)
     }
@@ -346,29 +362,29 @@ mod tests {
 
     /// An observer that collects nothing.
     #[derive(Debug)]
-    struct Toy;
+    struct MockObserver;
 
-    impl Observer for Toy {
-        async fn identify(&self) -> Result<Identity, String> {
+    impl DatabaseObserver for MockObserver {
+        async fn identify(&self) -> Result<ServerIdentity, String> {
             Err("connection refused".to_owned())
         }
 
-        async fn run(&self, _: &Identity, _: EventSender) {}
+        async fn run(&self, _: &ServerIdentity, _: EventSender) {}
 
-        async fn write(&self, _: Option<&Identity>, _: &mut Exposition) {}
+        async fn write(&self, _: Option<&ServerIdentity>, _: &mut Exposition) {}
     }
 
     #[test]
     fn logs_and_targets_identify_the_server() {
-        let database = Database {
+        let database = MonitoredDatabase {
             name: String::new(),
             instance: "postgresql://db:5432/app".to_owned(),
-            provider: Provider::gcp("shop:us-central1:db"),
+            provider: ProviderInfo::gcp("shop:us-central1:db"),
             targets: vec![Target::new([("__address__", "other:9187"), ("job", "x")])],
-            observer: Toy,
+            observer: MockObserver,
             look: Mutex::default(),
         };
-        let identity = Identity {
+        let identity = ServerIdentity {
             id: "abc".to_owned(),
             version: "17.2".to_owned(),
         };
@@ -386,7 +402,7 @@ mod tests {
                  \"provider_name\": \"gcp\", \"provider_region\": \"us-central1\", \"server_id\": \"abc\"}",
             ]
         );
-        let line = |op, time| Line {
+        let line = |op, time| LogLine {
             op,
             time,
             text: "x".to_owned(),

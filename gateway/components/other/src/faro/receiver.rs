@@ -40,10 +40,10 @@ use std::{
 use bytes::Bytes;
 use common::{
     ArgumentError,
-    blocks::http_server::{HttpServer, Receiver},
-    bucket::Bucket,
-    entrance::PushIngest,
+    blocks::http_server::{HttpRequestHandler, HttpServer},
+    bucket::TokenBucket,
     meters::counter,
+    push_ingest::PushIngest,
     receivers::loki::{self, LogsReceiver},
     time::now,
 };
@@ -51,10 +51,10 @@ use engine::{
     batch::{self, Batch, Context, Entry, Labels, Loki, Otlp, Refusal, Signal},
     graph::{self, ComponentContext, ComponentError, Fanout},
     net::{
-        answer::{Answer, only_post, plain, refuse},
-        cors::Cors,
+        cors::CorsPolicy,
         credential::is_right,
-        share::Share,
+        reservation::RequestReservation,
+        response::{Answer, only_post, plain, refuse},
     },
 };
 use http::{HeaderMap, Method, Response, StatusCode, request::Parts};
@@ -70,8 +70,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    payload::{Event, Exception, Log, Measurement, Pairs, Payload},
-    source_maps::{SourceMaps, Store, is_missing},
+    payload::{FaroEvent, FaroException, FaroLog, FaroMeasurement, FaroPayload, OrderedPairs},
+    source_maps::{SourceMapStore, SourceMaps, is_missing},
 };
 
 /// Request headers allowed by CORS.
@@ -103,13 +103,13 @@ pub struct Arguments {
     log_format: LogFormat,
     /// Configures the HTTP server.
     #[block(default)]
-    server: Server,
+    server: ServerBlock,
     /// Configures how source maps are retrieved.
     #[block(default)]
     sourcemaps: SourceMaps,
     /// Where the data goes.
     #[block]
-    output: Output,
+    output: OutputBlock,
 }
 
 /// Format of the log lines.
@@ -126,7 +126,7 @@ pub enum LogFormat {
 /// Configures the HTTP server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Server {
+pub struct ServerBlock {
     /// Required value of the `X-API-Key` header. If empty, no key is required.
     #[attr(default)]
     api_key: Secret,
@@ -163,13 +163,13 @@ pub struct RateLimiting {
     #[attr(default = 50.0)]
     rate: f64,
     /// Scope of the rate limit.
-    #[attr(default = Strategy::Global)]
-    strategy: Strategy,
+    #[attr(default = RateLimitStrategy::Global)]
+    strategy: RateLimitStrategy,
 }
 
 /// Scope of the rate limit.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Strategy {
+pub enum RateLimitStrategy {
     /// One limit for all requests.
     #[keyword("global", "")]
     Global,
@@ -180,7 +180,7 @@ pub enum Strategy {
 
 /// Where the data goes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Output {
+pub struct OutputBlock {
     /// Receivers to forward log entries to.
     #[attr(default)]
     logs: Vec<LogsReceiver>,
@@ -189,17 +189,17 @@ pub struct Output {
     traces: Vec<ConsumerHandle>,
 }
 
-impl Server {
+impl ServerBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         let cors = self.cors().map(drop);
         cors.map_err(|error| ArgumentError::new("cors_allowed_origins", error))
     }
 
-    fn cors(&self) -> Result<Cors, ComponentError> {
+    fn cors(&self) -> Result<CorsPolicy, ComponentError> {
         let headers = HEADERS.map(str::to_owned);
         // The SDK honours Retry-After only if CORS exposes the header.
         let exposed = ["retry-after".to_owned()];
-        Ok(Cors::new(
+        Ok(CorsPolicy::new(
             &self.cors_allowed_origins,
             &headers,
             &exposed,
@@ -258,39 +258,39 @@ impl graph::Component for Component {
             tracing::warn!(path, "source map directory does not exist");
         }
         let http = self.arguments.server.http();
-        let service = Service::new(&self.arguments, &http, &self.ctx)?;
+        let service = FaroService::new(&self.arguments, &http, &self.ctx)?;
         http.serve(&self.ctx, service, stop).await
     }
 }
 
 /// The request handler.
-struct Service {
+struct FaroService {
     arguments: Arguments,
-    cors: Cors,
+    cors: CorsPolicy,
     logs: PushIngest,
     traces: Option<PushIngest>,
     has_logs: bool,
-    maps: Store,
-    limit: Option<Bucket>,
-    apps: Mutex<HashMap<String, Bucket>>,
-    counters: Counters,
+    maps: SourceMapStore,
+    limit: Option<TokenBucket>,
+    apps: Mutex<HashMap<String, TokenBucket>>,
+    counters: IngestCounters,
 }
 
-struct Counters {
+struct IngestCounters {
     logs: Counter,
     exceptions: Counter,
     measurements: Counter,
     events: Counter,
 }
 
-impl Service {
+impl FaroService {
     fn new(
         arguments: &Arguments,
         http: &HttpServer,
         ctx: &ComponentContext,
     ) -> Result<Self, ComponentError> {
-        let Output { logs, traces } = &arguments.output;
-        let tenant = otlp::Tenant {
+        let OutputBlock { logs, traces } = &arguments.output;
+        let tenant = otlp::TenantBlock {
             header: "X-Scope-OrgID".to_owned(),
         };
         let tenant = arguments.server.include_metadata.then_some(&tenant);
@@ -311,10 +311,11 @@ impl Service {
                 Some(entrance(Signal::Traces, spans)?)
             },
             has_logs: !logs.is_empty(),
-            maps: Store::new(&arguments.sourcemaps)?,
-            limit: (enabled && strategy == Strategy::Global).then(|| Bucket::new(rate, burst_size)),
+            maps: SourceMapStore::new(&arguments.sourcemaps)?,
+            limit: (enabled && strategy == RateLimitStrategy::Global)
+                .then(|| TokenBucket::new(rate, burst_size)),
             apps: Mutex::default(),
-            counters: Counters {
+            counters: IngestCounters {
                 logs: counter(ctx, "faro_receiver_logs", "Total number of ingested logs"),
                 exceptions: counter(
                     ctx,
@@ -337,7 +338,7 @@ impl Service {
     }
 }
 
-impl Receiver for Service {
+impl HttpRequestHandler for FaroService {
     async fn answer(&self, head: &Parts, body: Incoming) -> Response<Full<Bytes>> {
         if let Some((status, headers)) = self.cors.preflight(&head.method, &head.headers) {
             let mut answer = plain(status, "");
@@ -350,7 +351,7 @@ impl Receiver for Service {
     }
 }
 
-impl Service {
+impl FaroService {
     async fn route(&self, head: &Parts, body: Incoming) -> Answer {
         match head.uri.path() {
             "/collect" if head.method != Method::POST => only_post(),
@@ -391,7 +392,7 @@ impl Service {
         };
         let read = self.logs.read_gzip(&tenant, headers, body, bytes_max).await;
         let (body, mut share) = read.map_err(refused)?;
-        let payload: Payload<'_> = parse(&body).map_err(refused)?;
+        let payload: FaroPayload<'_> = parse(&body).map_err(refused)?;
         if !self.allows(&payload) {
             return Ok(false);
         }
@@ -434,14 +435,14 @@ impl Service {
     }
 
     /// Applies the per-application rate limit, if configured.
-    fn allows(&self, payload: &Payload<'_>) -> bool {
+    fn allows(&self, payload: &FaroPayload<'_>) -> bool {
         let RateLimiting {
             burst_size,
             enabled,
             rate,
             strategy,
         } = self.arguments.server.rate_limiting;
-        if !enabled || strategy == Strategy::Global {
+        if !enabled || strategy == RateLimitStrategy::Global {
             return true;
         }
         let app = &payload.meta.app;
@@ -455,19 +456,23 @@ impl Service {
         }
         let bucket = apps
             .entry(key)
-            .or_insert_with(|| Bucket::new(rate, burst_size));
+            .or_insert_with(|| TokenBucket::new(rate, burst_size));
         bucket.take()
     }
 
     /// Converts a request to log lines, and charges each line to `share`.
-    async fn lines(&self, payload: &Payload<'_>, share: &mut Share) -> Result<Loki, Refusal> {
+    async fn lines(
+        &self,
+        payload: &FaroPayload<'_>,
+        share: &mut RequestReservation,
+    ) -> Result<Loki, Refusal> {
         let (meta, since) = (payload.meta.pairs(), Instant::now());
-        let mut lines = Lines::new(&self.arguments, &meta, share);
+        let mut lines = LabeledLines::new(&self.arguments, &meta, share);
         for item in &payload.logs {
-            lines.add(item_of::<Log>(item)?.pairs())?;
+            lines.add(item_of::<FaroLog>(item)?.pairs())?;
         }
         for item in &payload.exceptions {
-            let mut exception: Exception = item_of(item)?;
+            let mut exception: FaroException = item_of(item)?;
             if let Some(trace) = &mut exception.stacktrace {
                 let release = &payload.meta.app.release;
                 self.maps.map(&mut trace.frames, release, since).await;
@@ -475,10 +480,10 @@ impl Service {
             lines.add(exception.pairs())?;
         }
         for item in &payload.measurements {
-            lines.add(item_of::<Measurement>(item)?.pairs())?;
+            lines.add(item_of::<FaroMeasurement>(item)?.pairs())?;
         }
         for item in &payload.events {
-            lines.add(item_of::<Event>(item)?.pairs())?;
+            lines.add(item_of::<FaroEvent>(item)?.pairs())?;
         }
         Ok(Loki::gather(lines.entries))
     }
@@ -492,7 +497,7 @@ fn malformed(error: &serde_json::Error) -> Refusal {
     Refusal::invalid("malformed", error.to_string())
 }
 
-fn parse(body: &Bytes) -> Result<Payload<'_>, Refusal> {
+fn parse(body: &Bytes) -> Result<FaroPayload<'_>, Refusal> {
     serde_json::from_slice(body).map_err(|error| malformed(&error))
 }
 
@@ -502,7 +507,7 @@ fn item_of<T: DeserializeOwned>(item: &RawValue) -> Result<T, Refusal> {
 }
 
 /// The spans of a request, if there are any.
-fn spans_of(traces: &RawValue, share: &mut Share) -> Result<Option<Otlp>, Refusal> {
+fn spans_of(traces: &RawValue, share: &mut RequestReservation) -> Result<Option<Otlp>, Refusal> {
     let (signal, budget) = (protos::Signal::Traces, Budget::default());
     let invalid = |why: String| Refusal::invalid("malformed", why);
     let json = traces.get().as_bytes();
@@ -516,17 +521,21 @@ fn spans_of(traces: &RawValue, share: &mut Share) -> Result<Option<Otlp>, Refusa
 }
 
 /// Lines with their labels.
-struct Lines<'a> {
+struct LabeledLines<'a> {
     arguments: &'a Arguments,
-    meta: &'a Pairs,
-    share: &'a mut Share,
+    meta: &'a OrderedPairs,
+    share: &'a mut RequestReservation,
     now: i64,
     entries: Vec<(Arc<Labels>, Entry)>,
     bytes: usize,
 }
 
-impl<'a> Lines<'a> {
-    fn new(arguments: &'a Arguments, meta: &'a Pairs, share: &'a mut Share) -> Self {
+impl<'a> LabeledLines<'a> {
+    fn new(
+        arguments: &'a Arguments,
+        meta: &'a OrderedPairs,
+        share: &'a mut RequestReservation,
+    ) -> Self {
         Self {
             arguments,
             meta,
@@ -537,12 +546,12 @@ impl<'a> Lines<'a> {
         }
     }
 
-    fn add(&mut self, mut pairs: Pairs) -> Result<(), Refusal> {
+    fn add(&mut self, mut pairs: OrderedPairs) -> Result<(), Refusal> {
         pairs.add(self.meta);
         let line = match self.arguments.log_format {
             LogFormat::Json => pairs.json(),
             LogFormat::Logfmt => {
-                let texts: Vec<(&str, String)> = pairs.texts_of().collect();
+                let texts: Vec<(&str, String)> = pairs.string_pairs().collect();
                 logfmt::line(texts.iter().map(|(name, text)| (*name, text.as_str())))
             }
         };

@@ -10,12 +10,12 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use common::{
     ArgumentError,
-    watch::{Detector, Watch},
+    watch::{ChangeDetector, PathWatcher},
 };
-use engine::graph::{self, ComponentContext, ComponentError, Module};
+use engine::graph::{self, ComponentContext, ComponentError, ModuleContent};
 use tokio_util::sync::CancellationToken;
 
-use super::Held;
+use super::ModuleSlot;
 
 /// The file to import and how to detect changes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -23,8 +23,8 @@ use super::Held;
 pub struct Arguments {
     /// How to detect changes: `fsnotify` uses file system events in addition to polling; `poll`
     /// only polls.
-    #[attr(default = Detector::FileSystem)]
-    detector: Detector,
+    #[attr(default = ChangeDetector::FileSystem)]
+    detector: ChangeDetector,
     /// Path of a file, or of a directory whose `*.alloy` files form one module.
     #[attr(file)]
     filename: String,
@@ -41,7 +41,7 @@ impl Arguments {
         Ok(())
     }
 
-    fn module(&self) -> Result<Module, String> {
+    fn module(&self) -> Result<ModuleContent, String> {
         module(Path::new(&self.filename))
     }
 }
@@ -50,7 +50,7 @@ impl Arguments {
 ///
 /// # Errors
 /// Fails if the path cannot be read.
-pub fn module(path: &Path) -> Result<Module, String> {
+pub fn module(path: &Path) -> Result<ModuleContent, String> {
     let files = super::read(path, |path| path.display().to_string())?;
     let folder = if path.is_dir() {
         path
@@ -62,10 +62,10 @@ pub fn module(path: &Path) -> Result<Module, String> {
     } else {
         folder
     };
-    Ok(Module {
+    Ok(ModuleContent {
         files,
         path: Some(folder.display().to_string()),
-        ..Module::default()
+        ..ModuleContent::default()
     })
 }
 
@@ -73,19 +73,19 @@ pub fn module(path: &Path) -> Result<Module, String> {
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    held: Held,
+    held: ModuleSlot,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Module;
+    type Exports = ModuleContent;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let held = Held::new(ctx);
+        let held = ModuleSlot::new(ctx);
         Ok(Self { arguments, held })
     }
 
-    fn exports(&self) -> Module {
+    fn exports(&self) -> ModuleContent {
         self.held.module()
     }
 
@@ -96,23 +96,23 @@ impl graph::Component for Component {
             ..
         } = self.arguments;
         let path = Path::new(&self.arguments.filename);
-        let mut watch = Watch::new(self.held.ctx.id(), path, detector, poll_frequency);
+        let mut watch = PathWatcher::new(self.held.ctx.id(), path, detector, poll_frequency);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                () = watch.changed() => self.held.take(self.read().await),
+                () = watch.changed() => self.held.update(self.read().await),
             }
         }
     }
 }
 
-impl graph::Import for Component {
-    fn read(arguments: &Arguments, _: &str) -> Option<Result<Module, ComponentError>> {
+impl graph::ModuleSource for Component {
+    fn read(arguments: &Arguments, _: &str) -> Option<Result<ModuleContent, ComponentError>> {
         Some(arguments.module().map_err(Into::into))
     }
 }
 
-impl graph::Fetch for Component {
+impl graph::FetchExports for Component {
     async fn fetch(&self) -> Result<(), ComponentError> {
         self.held.replace(self.read().await?);
         Ok(())
@@ -120,7 +120,7 @@ impl graph::Fetch for Component {
 }
 
 impl Component {
-    async fn read(&self) -> Result<Module, String> {
+    async fn read(&self) -> Result<ModuleContent, String> {
         let arguments = self.arguments.clone();
         let read = tokio::task::spawn_blocking(move || arguments.module()).await;
         read.unwrap_or_else(|error| Err(format!("reading the module failed: {error}")))

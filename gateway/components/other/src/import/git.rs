@@ -12,9 +12,9 @@
 //! ```
 
 mod checkout;
-mod place;
 mod repository;
 mod ssh;
+mod url;
 mod web;
 
 use std::{
@@ -24,7 +24,7 @@ use std::{
 };
 
 use common::ArgumentError;
-use engine::graph::{self, ComponentContext, ComponentError, Health, Module};
+use engine::graph::{self, ComponentContext, ComponentError, Health, ModuleContent};
 use gix::bstr::ByteSlice;
 use sha2::{Digest, Sha256};
 use syntax::Secret;
@@ -32,10 +32,10 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    place::{Account, Place},
-    repository::Repository,
+    repository::GitRepository,
+    url::{GitCredentials, RepositoryUrl},
 };
-use super::Held;
+use super::ModuleSlot;
 
 /// Subdirectory of the storage path that holds the repositories.
 const FOLDER: &str = "import.git";
@@ -118,14 +118,14 @@ impl Arguments {
             let why = format!("is {revision:?}, which is not a valid branch, tag or commit name");
             return Err(ArgumentError::new("revision", why));
         }
-        let place =
-            Place::of(&self.repository).map_err(|why| ArgumentError::new("repository", why))?;
-        if self.basic_auth.is_some() && !matches!(place, Place::Web(..)) {
+        let place = RepositoryUrl::of(&self.repository)
+            .map_err(|why| ArgumentError::new("repository", why))?;
+        if self.basic_auth.is_some() && !matches!(place, RepositoryUrl::Web(..)) {
             let why = "has no effect unless the repository uses HTTP or HTTPS";
             return Err(ArgumentError::new("basic_auth", why));
         }
         if let Some(key) = &self.ssh_key {
-            if !matches!(place, Place::Ssh(_)) {
+            if !matches!(place, RepositoryUrl::Ssh(_)) {
                 let why = "has no effect unless the repository uses SSH";
                 return Err(ArgumentError::new("ssh_key", why));
             }
@@ -143,8 +143,8 @@ impl Arguments {
 
     /// Returns the repository, with a separate directory under `storage` per revision so that a
     /// revision that fails to load does not remove the previous one's files.
-    fn repository(&self, storage: PathBuf, id: &str) -> Result<Repository, String> {
-        let place = Place::of(&self.repository)?;
+    fn repository(&self, storage: PathBuf, id: &str) -> Result<GitRepository, String> {
+        let place = RepositoryUrl::of(&self.repository)?;
         let sum = Sha256::digest(format!("{place}\n{}", self.revision));
         let sum: String = sum
             .iter()
@@ -153,11 +153,11 @@ impl Arguments {
             .collect();
         // The slash is the only character in a component ID that is invalid in a file name.
         let folder = format!("{}-{sum}", id.replace('/', "+"));
-        let account = self.basic_auth.as_ref().map(|auth| Account {
+        let account = self.basic_auth.as_ref().map(|auth| GitCredentials {
             username: auth.username.clone(),
             password: auth.password.clone(),
         });
-        Ok(Repository {
+        Ok(GitRepository {
             place,
             revision: self.revision.clone(),
             account,
@@ -167,17 +167,17 @@ impl Arguments {
     }
 
     /// Reads the module from the current checkout.
-    fn module(&self, repository: &Repository) -> Result<Module, String> {
+    fn module(&self, repository: &GitRepository) -> Result<ModuleContent, String> {
         let files = repository.files();
         let inside = files.join(checkout::inside(&self.path)?);
         let shown = |path: &std::path::Path| {
             let path = path.strip_prefix(&files).unwrap_or(path);
             format!("{}@{}:{}", repository.place, self.revision, path.display())
         };
-        Ok(Module {
+        Ok(ModuleContent {
             files: super::read(&inside, shown)?,
             path: Some(files.display().to_string()),
-            ..Module::default()
+            ..ModuleContent::default()
         })
     }
 }
@@ -186,24 +186,24 @@ impl Arguments {
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    held: Held,
+    held: ModuleSlot,
     /// Why a checkout from an earlier run is in use, if it is.
     stale: Mutex<Option<String>>,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Module;
+    type Exports = ModuleContent;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             arguments,
-            held: Held::new(ctx),
+            held: ModuleSlot::new(ctx),
             stale: Mutex::default(),
         })
     }
 
-    fn exports(&self) -> Module {
+    fn exports(&self) -> ModuleContent {
         self.held.module()
     }
 
@@ -226,19 +226,19 @@ impl graph::Component for Component {
             }
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                pulled = self.pull() => self.held.take(pulled),
+                pulled = self.pull() => self.held.update(pulled),
             }
         }
     }
 }
 
-impl graph::Import for Component {
-    fn read(_: &Arguments, _: &str) -> Option<Result<Module, ComponentError>> {
+impl graph::ModuleSource for Component {
+    fn read(_: &Arguments, _: &str) -> Option<Result<ModuleContent, ComponentError>> {
         None
     }
 }
 
-impl graph::Fetch for Component {
+impl graph::FetchExports for Component {
     async fn fetch(&self) -> Result<(), ComponentError> {
         let module = match self.pull().await {
             Ok(module) => module,
@@ -257,7 +257,7 @@ impl graph::Fetch for Component {
 
 impl Component {
     /// Pulls the repository and reads the module.
-    async fn pull(&self) -> Result<Module, String> {
+    async fn pull(&self) -> Result<ModuleContent, String> {
         let (arguments, repository) = (self.arguments.clone(), self.repository()?);
         let stop = CancellationToken::new();
         // Dropping this future cancels the pull.
@@ -276,13 +276,13 @@ impl Component {
     }
 
     /// Reads the module from the last successful pull, possibly of an earlier run.
-    fn kept(&self) -> Option<Module> {
+    fn kept(&self) -> Option<ModuleContent> {
         let repository = self.repository().ok()?;
         repository.present()?;
         self.arguments.module(&repository).ok()
     }
 
-    fn repository(&self) -> Result<Repository, String> {
+    fn repository(&self) -> Result<GitRepository, String> {
         let ctx = &self.held.ctx;
         let storage = ctx.services().storage();
         let storage = storage.ok_or("import.git requires a storage directory (--storage.path)")?;

@@ -9,11 +9,11 @@
 use std::sync::Arc;
 
 use common::blocks::{http_client::HttpClient, polled_url::PolledUrl};
-use engine::graph::{self, ComponentContext, ComponentError, Module};
+use engine::graph::{self, ComponentContext, ComponentError, ModuleContent};
 use syntax::SourceFile;
 use tokio_util::sync::CancellationToken;
 
-use super::Held;
+use super::ModuleSlot;
 
 /// Maximum response size: the parser's limit plus room for surrounding whitespace.
 const ANSWER_BYTES_MAX: usize = syntax::FILE_BYTES_MAX + 1024;
@@ -30,22 +30,22 @@ pub struct Arguments {
 pub struct Component {
     arguments: Arguments,
     client: HttpClient,
-    held: Held,
+    held: ModuleSlot,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Module;
+    type Exports = ModuleContent;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             client: HttpClient::new(&arguments.source.client)?,
             arguments,
-            held: Held::new(ctx),
+            held: ModuleSlot::new(ctx),
         })
     }
 
-    fn exports(&self) -> Module {
+    fn exports(&self) -> ModuleContent {
         self.held.module()
     }
 
@@ -58,32 +58,32 @@ impl graph::Component for Component {
             }
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                fetched = self.ask() => self.held.take(fetched.map_err(|error| error.to_string())),
+                fetched = self.fetch_module() => self.held.update(fetched.map_err(|error| error.to_string())),
             }
         }
     }
 }
 
-impl graph::Import for Component {
-    fn read(_: &Arguments, _: &str) -> Option<Result<Module, ComponentError>> {
+impl graph::ModuleSource for Component {
+    fn read(_: &Arguments, _: &str) -> Option<Result<ModuleContent, ComponentError>> {
         None
     }
 }
 
-impl graph::Fetch for Component {
+impl graph::FetchExports for Component {
     async fn fetch(&self) -> Result<(), ComponentError> {
-        self.held.replace(self.ask().await?);
+        self.held.replace(self.fetch_module().await?);
         Ok(())
     }
 }
 
 impl Component {
-    async fn ask(&self) -> Result<Module, ComponentError> {
+    async fn fetch_module(&self) -> Result<ModuleContent, ComponentError> {
         let source = &self.arguments.source;
-        let body = source.ask(&self.client, ANSWER_BYTES_MAX).await?;
+        let body = source.fetch(&self.client, ANSWER_BYTES_MAX).await?;
         let url = source.url();
         let file = SourceFile::from_bytes(url.to_owned(), body.trim_ascii());
-        Ok(Module {
+        Ok(ModuleContent {
             files: vec![file],
             path: Some(folder_of(url).to_owned()),
             remote: true,

@@ -12,7 +12,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use engine::graph::{ComponentContext, Health, Module};
+use engine::graph::{ComponentContext, Health, ModuleContent};
 use syntax::SourceFile;
 
 /// Maximum number of files read from a directory. The engine enforces and reports the limit across
@@ -25,24 +25,24 @@ const FILE_BYTES_MAX: u64 = syntax::FILE_BYTES_MAX as u64 + 1;
 
 /// The current module of an import.
 #[derive(Debug)]
-struct Held {
+struct ModuleSlot {
     ctx: ComponentContext,
-    module: Mutex<Module>,
+    module: Mutex<ModuleContent>,
 }
 
-impl Held {
+impl ModuleSlot {
     fn new(ctx: ComponentContext) -> Self {
         let module = Mutex::default();
         Self { ctx, module }
     }
 
-    fn module(&self) -> Module {
+    fn module(&self) -> ModuleContent {
         let module = self.module.lock();
         module.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Stores a module and returns whether it changed.
-    fn replace(&self, new: Module) -> bool {
+    fn replace(&self, new: ModuleContent) -> bool {
         let mut module = self.module.lock().unwrap_or_else(PoisonError::into_inner);
         let changed = *module != new;
         *module = new;
@@ -50,7 +50,7 @@ impl Held {
     }
 
     /// Stores the result of a refresh and reports it to the engine.
-    fn take(&self, fetched: Result<Module, String>) {
+    fn update(&self, fetched: Result<ModuleContent, String>) {
         match fetched {
             Ok(module) => {
                 self.ctx.report(Health::healthy("module was read"));

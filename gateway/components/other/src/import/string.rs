@@ -6,10 +6,10 @@
 //! }
 //! ```
 
-use engine::graph::{self, ComponentContext, ComponentError, Module};
+use engine::graph::{self, ComponentContext, ComponentError, ModuleContent};
 use syntax::{OptionalSecret, SourceFile};
 
-use super::Held;
+use super::ModuleSlot;
 
 /// The module.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -20,11 +20,11 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn module(&self, name: &str) -> Module {
-        Module {
+    fn module(&self, name: &str) -> ModuleContent {
+        ModuleContent {
             files: vec![SourceFile::new(name, self.content.expose())],
             secret: self.content.is_secret,
-            ..Module::default()
+            ..ModuleContent::default()
         }
     }
 }
@@ -32,31 +32,31 @@ impl Arguments {
 /// Holds the module.
 #[derive(Debug)]
 pub struct Component {
-    held: Held,
+    held: ModuleSlot,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Module;
+    type Exports = ModuleContent;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let held = Held::new(ctx);
+        let held = ModuleSlot::new(ctx);
         held.replace(arguments.module(held.ctx.id()));
         Ok(Self { held })
     }
 
-    fn exports(&self) -> Module {
+    fn exports(&self) -> ModuleContent {
         self.held.module()
     }
 }
 
-impl graph::Import for Component {
-    fn read(arguments: &Arguments, name: &str) -> Option<Result<Module, ComponentError>> {
+impl graph::ModuleSource for Component {
+    fn read(arguments: &Arguments, name: &str) -> Option<Result<ModuleContent, ComponentError>> {
         Some(Ok(arguments.module(name)))
     }
 }
 
-impl graph::Fetch for Component {
+impl graph::FetchExports for Component {
     async fn fetch(&self) -> Result<(), ComponentError> {
         Ok(())
     }

@@ -14,7 +14,7 @@ use engine::graph::{self, ComponentContext, ComponentError};
 use syntax::OptionalSecret;
 use tokio_util::sync::CancellationToken;
 
-use super::Kept;
+use super::CachedValue;
 
 /// Maximum response size. Secrets, target lists and configurations are much smaller, and every
 /// change is evaluated in memory.
@@ -44,7 +44,7 @@ pub struct Exports {
 pub struct Component {
     arguments: Arguments,
     client: HttpClient,
-    content: Kept<String>,
+    content: CachedValue<String>,
 }
 
 impl graph::Component for Component {
@@ -55,7 +55,7 @@ impl graph::Component for Component {
         Ok(Self {
             client: HttpClient::new(&arguments.source.client)?,
             arguments,
-            content: Kept::new(ctx),
+            content: CachedValue::new(ctx),
         })
     }
 
@@ -72,23 +72,25 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (polls, exports) = (self.arguments.source.polls(), || self.exports());
-        let follow = self.content.follow(polls, &stop, || self.ask(), exports);
+        let follow = self
+            .content
+            .follow(polls, &stop, || self.fetch_content(), exports);
         follow.await;
         Ok(())
     }
 }
 
-impl graph::Fetch for Component {
+impl graph::FetchExports for Component {
     async fn fetch(&self) -> Result<(), ComponentError> {
-        self.content.set(self.ask().await?);
+        self.content.set(self.fetch_content().await?);
         Ok(())
     }
 }
 
 impl Component {
-    async fn ask(&self) -> Result<String, ComponentError> {
+    async fn fetch_content(&self) -> Result<String, ComponentError> {
         let source = &self.arguments.source;
-        let body = source.ask(&self.client, CONTENT_BYTES_MAX).await?;
+        let body = source.fetch(&self.client, CONTENT_BYTES_MAX).await?;
         let text = std::str::from_utf8(&body);
         let text =
             text.map_err(|_| format!("the response from {} is not valid UTF-8", source.url()))?;

@@ -20,12 +20,12 @@ const AGAIN: Duration = Duration::from_secs(30);
 
 /// The last successfully fetched value.
 #[derive(Debug)]
-struct Kept<T> {
+struct CachedValue<T> {
     ctx: ComponentContext,
     value: Mutex<T>,
 }
 
-impl<T: Clone + Default + PartialEq> Kept<T> {
+impl<T: Clone + Default + PartialEq> CachedValue<T> {
     fn new(ctx: ComponentContext) -> Self {
         let value = Mutex::default();
         Self { ctx, value }

@@ -28,7 +28,7 @@ use common::{
         http_client::{HttpClient, HttpClientArguments, TlsConfig, url},
         polled_url::polls,
     },
-    sigv4::Signer,
+    sigv4::Sigv4Signer,
 };
 use engine::graph::{self, ComponentContext, ComponentError};
 use http::{StatusCode, Uri};
@@ -36,7 +36,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use syntax::{OptionalSecret, Secret};
 use tokio_util::sync::CancellationToken;
 
-use super::Kept;
+use super::CachedValue;
 
 /// Maximum file size. Secrets, target lists and configurations are much smaller, and every change
 /// is evaluated in memory.
@@ -143,9 +143,9 @@ impl Arguments {
         place.ok_or_else(|| format!("{:?} is not of the form s3://bucket/file", self.path))
     }
 
-    fn signer(&self) -> Result<Signer, String> {
+    fn signer(&self) -> Result<Sigv4Signer, String> {
         let Some(client) = &self.client else {
-            return Signer::of("", "s3", None);
+            return Sigv4Signer::of("", "s3", None);
         };
         let region = match (&*client.signing_region, &*client.region) {
             ("", region) => region,
@@ -153,11 +153,11 @@ impl Arguments {
         };
         let key = client.secret.as_ref().map(|secret| (&*client.key, secret));
         let key = key.filter(|(name, _)| !name.is_empty());
-        let signer = Signer::of(region, "s3", key);
+        let signer = Sigv4Signer::of(region, "s3", key);
         match signer {
             // Most S3-compatible services have no regions.
             Err(_) if region.is_empty() && !client.endpoint.is_empty() => {
-                Signer::of(USUAL_REGION, "s3", key)
+                Sigv4Signer::of(USUAL_REGION, "s3", key)
             }
             signer => signer,
         }
@@ -201,9 +201,9 @@ pub struct Exports {
 pub struct Component {
     arguments: Arguments,
     url: Uri,
-    signer: Signer,
+    signer: Sigv4Signer,
     client: HttpClient,
-    content: Kept<String>,
+    content: CachedValue<String>,
     /// Whether the initial fetch succeeded.
     is_there: AtomicBool,
 }
@@ -230,7 +230,7 @@ impl graph::Component for Component {
             signer,
             client: client?,
             arguments,
-            content: Kept::new(ctx),
+            content: CachedValue::new(ctx),
             is_there: AtomicBool::new(false),
         })
     }
@@ -252,16 +252,18 @@ impl graph::Component for Component {
             polls.reset_immediately();
         }
         let exports = || self.exports();
-        let follow = self.content.follow(polls, &stop, || self.ask(), exports);
+        let follow = self
+            .content
+            .follow(polls, &stop, || self.fetch_object(), exports);
         follow.await;
         Ok(())
     }
 }
 
-impl graph::Fetch for Component {
+impl graph::FetchExports for Component {
     async fn fetch(&self) -> Result<(), ComponentError> {
         // Startup does not fail if the storage is unavailable.
-        if let Ok(content) = self.ask().await {
+        if let Ok(content) = self.fetch_object().await {
             self.content.set(content);
             self.is_there.store(true, Ordering::Relaxed);
         }
@@ -270,7 +272,7 @@ impl graph::Fetch for Component {
 }
 
 impl Component {
-    async fn ask(&self) -> Result<String, ComponentError> {
+    async fn fetch_object(&self) -> Result<String, ComponentError> {
         let headers = self.signer.sign_get(&self.url).await?;
         let asked = self
             .client

@@ -19,7 +19,7 @@ mod auth;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use auth::Auth;
+use auth::AuthMethod;
 use bytes::Bytes;
 use common::{
     ArgumentError,
@@ -34,7 +34,7 @@ use serde_json::Value as Json;
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
-use super::Kept;
+use super::CachedValue;
 
 /// Maximum response size. Vault limits a secret to 1 MiB.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
@@ -66,7 +66,7 @@ pub struct Arguments {
     client_options: ClientOptions,
     /// The authentication method. Exactly one is required.
     #[stages(prefix = "auth")]
-    auth: Vec<Auth>,
+    auth: Vec<AuthMethod>,
 }
 
 /// Timeout and retry settings.
@@ -141,7 +141,7 @@ impl Arguments {
 pub struct Component {
     arguments: Arguments,
     client: HttpClient,
-    data: Kept<Data>,
+    data: CachedValue<Data>,
 }
 
 impl graph::Component for Component {
@@ -161,7 +161,7 @@ impl graph::Component for Component {
         Ok(Self {
             client: HttpClient::new(&client)?,
             arguments,
-            data: Kept::new(ctx),
+            data: CachedValue::new(ctx),
         })
     }
 
@@ -184,7 +184,7 @@ impl graph::Component for Component {
     }
 }
 
-impl graph::Fetch for Component {
+impl graph::FetchExports for Component {
     async fn fetch(&self) -> Result<(), ComponentError> {
         self.data.set(self.read().await?);
         Ok(())
@@ -199,7 +199,7 @@ impl Component {
             token = auth.token(self).await?;
         }
         let place = self.arguments.place()?;
-        let answer = self.ask(Method::GET, &place, &token, None).await?;
+        let answer = self.send_request(Method::GET, &place, &token, None).await?;
         let Some(data) = answer["data"]["data"].as_object() else {
             return Err(format!(
                 "{place} has no data: check that the secrets engine is KV version 2"
@@ -217,7 +217,7 @@ impl Component {
     }
 
     /// Sends a request to a path under `/v1`, retrying transient failures.
-    async fn ask(
+    async fn send_request(
         &self,
         method: Method,
         path: &str,

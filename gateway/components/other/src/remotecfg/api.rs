@@ -10,7 +10,7 @@ use prost::Message;
 use serde::Deserialize;
 
 use super::messages::{
-    GetConfigRequest, GetConfigResponse, Nothing, RegisterCollectorRequest,
+    EmptyResponse, GetConfigRequest, GetConfigResponse, RegisterCollectorRequest,
     UnregisterCollectorRequest,
 };
 
@@ -33,7 +33,7 @@ const VERSION: (HeaderName, HeaderValue) = (
 
 /// A client for one server. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct Api {
+pub(super) struct RemoteConfigClient {
     client: HttpClient,
     base: String,
 }
@@ -41,12 +41,12 @@ pub(super) struct Api {
 /// A Connect JSON error.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Failure {
+struct ConnectError {
     code: String,
     message: String,
 }
 
-impl Api {
+impl RemoteConfigClient {
     pub(super) fn new(client: HttpClient, url: &str) -> Self {
         Self {
             client,
@@ -68,22 +68,22 @@ impl Api {
     /// Registers this gateway.
     ///
     /// # Errors
-    /// See [`Api::get_config`].
+    /// See [`RemoteConfigClient::get_config`].
     pub(super) async fn register(
         &self,
         request: &RegisterCollectorRequest,
     ) -> Result<(), ComponentError> {
-        let Nothing {} = self.call("RegisterCollector", request).await?;
+        let EmptyResponse {} = self.call("RegisterCollector", request).await?;
         Ok(())
     }
 
     /// Unregisters this gateway.
     ///
     /// # Errors
-    /// See [`Api::get_config`].
+    /// See [`RemoteConfigClient::get_config`].
     pub(super) async fn unregister(&self, id: &str) -> Result<(), ComponentError> {
         let request = UnregisterCollectorRequest { id: id.to_owned() };
-        let Nothing {} = self.call("UnregisterCollector", &request).await?;
+        let EmptyResponse {} = self.call("UnregisterCollector", &request).await?;
         Ok(())
     }
 
@@ -131,7 +131,7 @@ impl Api {
 
 /// Formats an error response, with a troubleshooting hint.
 fn failure(status: StatusCode, body: &[u8]) -> String {
-    let failure: Failure = serde_json::from_slice(body).unwrap_or_default();
+    let failure: ConnectError = serde_json::from_slice(body).unwrap_or_default();
     let mut words = match (failure.code.as_str(), failure.message) {
         ("", _) => String::new(),
         (code, message) => format!(" ({code}: {message})"),

@@ -67,11 +67,11 @@ fn random_identifier() -> String {
 
 /// The on-disk cache of the last good configuration.
 #[derive(Clone, Debug)]
-pub(super) struct Cache {
+pub(super) struct ConfigCache {
     path: PathBuf,
 }
 
-impl Cache {
+impl ConfigCache {
     /// Derives the cache path from `properties`, so that each combination of server and gateway has
     /// its own file.
     pub(super) fn new(storage: &Path, properties: &str) -> Self {
@@ -152,8 +152,8 @@ mod tests {
     async fn cache_is_separate_per_server_and_gateway() {
         let folder = tempfile::tempdir().unwrap();
         let (one, other) = (
-            Cache::new(folder.path(), "a"),
-            Cache::new(folder.path(), "b"),
+            ConfigCache::new(folder.path(), "a"),
+            ConfigCache::new(folder.path(), "b"),
         );
         assert_eq!(one.read().await, Ok(None));
         one.write("logging { }".to_owned()).await.unwrap();

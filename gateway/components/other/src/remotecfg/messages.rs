@@ -26,7 +26,7 @@ pub struct GetConfigRequest {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RemoteConfigStatus {
     /// The status code.
-    #[prost(enumeration = "Status", tag = "1")]
+    #[prost(enumeration = "ConfigStatus", tag = "1")]
     pub status: i32,
     /// The error message, if loading failed.
     #[prost(string, tag = "2")]
@@ -36,7 +36,7 @@ pub struct RemoteConfigStatus {
 /// The status code of a configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
-pub enum Status {
+pub enum ConfigStatus {
     /// No configuration has been received yet.
     Unset = 0,
     /// The configuration is running.
@@ -112,7 +112,7 @@ pub struct UnregisterCollectorRequest {
 
 /// An empty response.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Nothing {}
+pub struct EmptyResponse {}
 
 /// Wraps configuration text in an [`EffectiveConfig`].
 pub fn effective(text: &str) -> EffectiveConfig {

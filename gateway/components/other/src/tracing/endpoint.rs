@@ -9,8 +9,8 @@ use engine::{
     net::{
         client::{Client, Settings},
         dial,
-        proxy::Proxy,
-        tls::{self, ClientTls, Pem},
+        proxy::ProxyConfig,
+        tls::{self, ClientTls, PemSource},
     },
     telemetry::{quietly, resource},
 };
@@ -27,11 +27,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// An exporter for the configured endpoint.
-pub(super) struct Endpoint {
+pub(super) struct SpanEndpoint {
     exporter: SpanExporter,
 }
 
-impl Endpoint {
+impl SpanEndpoint {
     /// Creates the exporter if the environment sets an endpoint.
     ///
     /// # Errors
@@ -51,7 +51,7 @@ impl Endpoint {
                 .into());
             }
         }
-        let client = Outside {
+        let client = HttpClientAdapter {
             client: client()?,
             timeout: timeout()?,
         };
@@ -76,7 +76,7 @@ impl Endpoint {
     }
 }
 
-impl fmt::Debug for Endpoint {
+impl fmt::Debug for SpanEndpoint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Endpoint")
     }
@@ -106,19 +106,19 @@ fn timeout() -> Result<Duration, String> {
 }
 
 fn client() -> Result<Client, ComponentError> {
-    let pem = |what: &str| variable(what).map(|(_, path)| Pem::File(PathBuf::from(path)));
-    let settings = tls::Settings {
+    let pem = |what: &str| variable(what).map(|(_, path)| PemSource::File(PathBuf::from(path)));
+    let settings = tls::TlsSettings {
         ca: pem("CERTIFICATE"),
         certificate: pem("CLIENT_CERTIFICATE"),
         key: pem("CLIENT_KEY"),
-        ..tls::Settings::default()
+        ..tls::TlsSettings::default()
     };
     let is_encrypted =
         variable("ENDPOINT").is_some_and(|(_, endpoint)| endpoint.starts_with("https:"));
     let tls = is_encrypted.then(|| ClientTls::new(settings, false, &["h2", "http/1.1"]));
     let dial = dial::Settings {
         tls: tls.transpose()?.map(Arc::new),
-        proxy: Some(Proxy::from_environment()),
+        proxy: Some(ProxyConfig::from_environment()),
         ..dial::Settings::default()
     };
     Ok(Client::new(Settings {
@@ -132,18 +132,18 @@ fn client() -> Result<Client, ComponentError> {
 }
 
 /// Adapts Corten's HTTP client for the OTLP exporter.
-struct Outside {
+struct HttpClientAdapter {
     client: Client,
     timeout: Duration,
 }
 
-impl fmt::Debug for Outside {
+impl fmt::Debug for HttpClientAdapter {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Outside")
     }
 }
 
-impl HttpClient for Outside {
+impl HttpClient for HttpClientAdapter {
     fn send_bytes<'client, 'answer>(
         &'client self,
         request: Request<Bytes>,

@@ -10,12 +10,12 @@ use std::{
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use common::{ArgumentError, bucket::Bucket};
+use common::{ArgumentError, bucket::TokenBucket};
 use engine::{
     net::{
         client::{Client, Settings},
         dial,
-        proxy::Proxy,
+        proxy::ProxyConfig,
         tls::{self, ClientTls},
     },
     telemetry::{SERVICE_NAME, is_sampled},
@@ -77,20 +77,20 @@ impl JaegerRemote {
     ///
     /// # Errors
     /// Fails like [`JaegerRemote::uri`], or if the system has no CA certificates.
-    pub(super) fn strategies(&self, fraction: f64) -> Result<Arc<Strategies>, String> {
+    pub(super) fn strategies(&self, fraction: f64) -> Result<Arc<SamplingStrategies>, String> {
         let uri = self.uri()?;
         let encrypts = uri.scheme_str() == Some("https");
-        let tls = || ClientTls::new(tls::Settings::default(), false, &["h2", "http/1.1"]);
+        let tls = || ClientTls::new(tls::TlsSettings::default(), false, &["h2", "http/1.1"]);
         let dial = dial::Settings {
             tls: encrypts
                 .then(tls)
                 .transpose()
                 .map_err(|error| error.to_string())?
                 .map(Arc::new),
-            proxy: Some(Proxy::from_environment()),
+            proxy: Some(ProxyConfig::from_environment()),
             ..dial::Settings::default()
         };
-        Ok(Arc::new(Strategies {
+        Ok(Arc::new(SamplingStrategies {
             client: Client::new(Settings {
                 dial,
                 idle_per_host: 1,
@@ -102,27 +102,27 @@ impl JaegerRemote {
             uri,
             refresh_interval: self.refresh_interval,
             operations_max: self.max_operations as usize,
-            current: ArcSwap::from_pointee(Strategy::Fraction(fraction)),
+            current: ArcSwap::from_pointee(SamplingStrategy::Fraction(fraction)),
         }))
     }
 }
 
 /// The current sampling strategies.
-pub(super) struct Strategies {
+pub(super) struct SamplingStrategies {
     client: Client,
     uri: Uri,
     refresh_interval: Duration,
     operations_max: usize,
-    current: ArcSwap<Strategy>,
+    current: ArcSwap<SamplingStrategy>,
 }
 
-impl fmt::Debug for Strategies {
+impl fmt::Debug for SamplingStrategies {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Strategies({})", self.uri)
+        write!(formatter, "SamplingStrategies({})", self.uri)
     }
 }
 
-impl Strategies {
+impl SamplingStrategies {
     /// Whether to sample a trace whose root span has this name.
     pub(super) fn keeps(&self, trace: TraceId, name: &str) -> bool {
         self.current.load().keeps(trace, name)
@@ -133,11 +133,11 @@ impl Strategies {
         let mut last = None;
         let mut is_silent = false;
         loop {
-            match self.ask().await {
+            match self.fetch_strategies().await {
                 Ok(answer) => {
                     is_silent = false;
                     if last.as_ref() != Some(&answer) {
-                        let strategy = Strategy::new(&answer, self.operations_max);
+                        let strategy = SamplingStrategy::new(&answer, self.operations_max);
                         self.current.store(Arc::new(strategy));
                         last = Some(answer);
                     }
@@ -157,7 +157,7 @@ impl Strategies {
         }
     }
 
-    async fn ask(&self) -> Result<Answer, String> {
+    async fn fetch_strategies(&self) -> Result<StrategyResponse, String> {
         let request = Request::get(self.uri.clone())
             .body(Full::new(Bytes::new()))
             .map_err(|error| error.to_string())?;
@@ -166,9 +166,9 @@ impl Strategies {
         if !answer.status.is_success() {
             return Err(format!("the server returned {}", answer.status));
         }
-        let answer: Answer = serde_json::from_slice(&answer.body)
+        let answer: StrategyResponse = serde_json::from_slice(&answer.body)
             .map_err(|error| format!("invalid Jaeger sampling response: {error}"))?;
-        if answer == Answer::default() {
+        if answer == StrategyResponse::default() {
             return Err("the response contains no strategy".to_owned());
         }
         Ok(answer)
@@ -180,7 +180,7 @@ impl Strategies {
 /// If a response has several strategies, the most specific one wins, as in Jaeger's own clients.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Answer {
+struct StrategyResponse {
     operation_sampling: Option<OperationSampling>,
     probabilistic_sampling: Option<ProbabilisticSampling>,
     rate_limiting_sampling: Option<RateLimitingSampling>,
@@ -216,40 +216,43 @@ struct OperationStrategy {
 // === Strategies ===
 
 #[derive(Debug)]
-enum Strategy {
+enum SamplingStrategy {
     /// Samples a fraction of all traces.
     Fraction(f64),
     /// Samples a limited number of traces per second.
-    Rate(Bucket),
+    Rate(TokenBucket),
     /// Samples by root span name.
-    Operations(Operations),
+    Operations(PerOperationSampler),
 }
 
 #[derive(Debug)]
-struct Operations {
+struct PerOperationSampler {
     fraction: f64,
     lower_bound: f64,
     most: usize,
-    rules: Mutex<HashMap<String, Rule>>,
+    rules: Mutex<HashMap<String, OperationSampler>>,
 }
 
 /// Samples a fraction of an operation's traces, with a guaranteed minimum rate.
 #[derive(Debug)]
-struct Rule {
+struct OperationSampler {
     fraction: f64,
-    at_least: Bucket,
+    at_least: TokenBucket,
 }
 
-impl Strategy {
-    fn new(answer: &Answer, operations_max: usize) -> Self {
+impl SamplingStrategy {
+    fn new(answer: &StrategyResponse, operations_max: usize) -> Self {
         if let Some(sampling) = &answer.operation_sampling {
             let lower_bound = sampling.default_lower_bound_traces_per_second;
             let strategies = sampling.per_operation_strategies.iter();
             let rules = strategies.take(operations_max).map(|strategy| {
                 let fraction = strategy.probabilistic_sampling.sampling_rate;
-                (strategy.operation.clone(), Rule::new(fraction, lower_bound))
+                (
+                    strategy.operation.clone(),
+                    OperationSampler::new(fraction, lower_bound),
+                )
             });
-            return Self::Operations(Operations {
+            return Self::Operations(PerOperationSampler {
                 fraction: sampling.default_sampling_probability,
                 lower_bound,
                 most: operations_max,
@@ -273,7 +276,7 @@ impl Strategy {
     }
 }
 
-impl Operations {
+impl PerOperationSampler {
     fn keeps(&self, trace: TraceId, name: &str) -> bool {
         let mut rules = self.rules.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(rule) = rules.get(name) {
@@ -282,14 +285,14 @@ impl Operations {
         if rules.len() >= self.most {
             return is_sampled(trace, self.fraction);
         }
-        let rule = Rule::new(self.fraction, self.lower_bound);
+        let rule = OperationSampler::new(self.fraction, self.lower_bound);
         let keeps = rule.keeps(trace);
         rules.insert(name.to_owned(), rule);
         keeps
     }
 }
 
-impl Rule {
+impl OperationSampler {
     fn new(fraction: f64, lower_bound: f64) -> Self {
         Self {
             fraction,
@@ -305,13 +308,13 @@ impl Rule {
 }
 
 /// Creates a token bucket with a burst of at least one trace, unless the rate is zero.
-fn bucket(per_second: f64) -> Bucket {
+fn bucket(per_second: f64) -> TokenBucket {
     let capacity = if per_second > 0.0 {
         per_second.max(1.0)
     } else {
         0.0
     };
-    Bucket::new(per_second, capacity)
+    TokenBucket::new(per_second, capacity)
 }
 
 #[cfg(test)]
@@ -319,13 +322,13 @@ mod tests {
     use super::*;
 
     /// Samples the lowest, middle and highest trace IDs.
-    fn kept(strategy: &Strategy, name: &str) -> [bool; 3] {
+    fn kept(strategy: &SamplingStrategy, name: &str) -> [bool; 3] {
         [0, u64::MAX / 2, u64::MAX]
             .map(|last| strategy.keeps(TraceId::from(u128::from(last)), name))
     }
 
-    fn strategy(text: &str) -> Strategy {
-        Strategy::new(&serde_json::from_str(text).unwrap(), 2)
+    fn strategy(text: &str) -> SamplingStrategy {
+        SamplingStrategy::new(&serde_json::from_str(text).unwrap(), 2)
     }
 
     #[tokio::test(start_paused = true)]

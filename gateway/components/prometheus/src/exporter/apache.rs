@@ -33,7 +33,7 @@ use common::{
 };
 use engine::{
     graph::{ComponentContext, ComponentError},
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::HOST};
 use protos::prometheus::{MetricKind, exposition::Exposition};
@@ -84,7 +84,7 @@ impl Arguments {
 
 /// Collects metrics from one Apache server.
 #[derive(Debug)]
-pub struct Server {
+pub struct ApacheSource {
     url: Uri,
     headers: HeaderMap,
     client: HttpClient,
@@ -98,7 +98,7 @@ struct FailureState {
     said: Option<String>,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for ApacheSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "apache";
@@ -123,7 +123,7 @@ impl MetricsSource for Server {
         place.map_or_else(String::new, |place| place.as_str().to_owned())
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         let status = self.fetch_status().await;
         apache::write(status.as_deref().ok(), page);
         let failures = self.record_failure(status.err().map(|error| error.to_string()));
@@ -138,7 +138,7 @@ impl MetricsSource for Server {
     }
 }
 
-impl Server {
+impl ApacheSource {
     async fn fetch_status(&self) -> Result<String, ComponentError> {
         let (client, url) = (&self.client, &self.url);
         let answer = client

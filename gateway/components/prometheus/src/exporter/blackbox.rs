@@ -38,12 +38,12 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use collectors::blackbox::{DEFAULT_MODULE, Modules, ProbeError, Request};
+use collectors::blackbox::{DEFAULT_MODULE, ProbeError, ProbeModules, ProbeRequest};
 use common::{ArgumentError, ArgumentWarning};
 use engine::{
     discovery::Target,
     graph::{ComponentContext, ComponentError},
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use syntax::OptionalSecret;
@@ -135,8 +135,8 @@ impl Arguments {
     }
 
     /// Parses the modules in `config`.
-    fn inline(&self) -> Result<Modules, ArgumentError> {
-        Modules::read(self.config.expose()).map_err(|wrong| {
+    fn inline(&self) -> Result<ProbeModules, ArgumentError> {
+        ProbeModules::read(self.config.expose()).map_err(|wrong| {
             let why = match (self.config.is_secret, wrong.line) {
                 (true, Some(line)) => {
                     format!(
@@ -162,7 +162,7 @@ impl Arguments {
     }
 
     /// Returns warnings about individual targets. These do not prevent probing the others.
-    fn target_warnings(&self, modules: &Modules) -> Vec<ArgumentWarning> {
+    fn target_warnings(&self, modules: &ProbeModules) -> Vec<ArgumentWarning> {
         let known: Vec<&str> = modules.names().collect();
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
         for probed in self.probed() {
@@ -194,7 +194,7 @@ impl Arguments {
             let mut labels = probed.labels;
             let own = own.iter();
             labels.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
-            let job = format!("integrations/{}/{}", Blackbox::JOB, probed.name);
+            let job = format!("integrations/{}/{}", BlackboxSource::JOB, probed.name);
             labels.insert("job".to_owned(), job);
             labels.insert("__param_target".to_owned(), probed.address);
             if !probed.module.is_empty() {
@@ -230,23 +230,23 @@ fn address(target: &Target) -> Option<&str> {
 
 /// Runs a probe for each scrape.
 #[derive(Debug)]
-pub struct Blackbox {
+pub struct BlackboxSource {
     arguments: Arguments,
     id: Arc<str>,
-    loaded: Mutex<Loaded>,
+    loaded: Mutex<LoadedModules>,
     /// Module and target of each probe that is currently failing.
     failing: Mutex<BTreeSet<(String, String)>>,
 }
 
 /// The most recently loaded modules.
 #[derive(Clone, Debug)]
-struct Loaded {
-    modules: Arc<Modules>,
+struct LoadedModules {
+    modules: Arc<ProbeModules>,
     /// Modification time of `config_file` when it was loaded.
     written: Option<SystemTime>,
 }
 
-impl MetricsSource for Blackbox {
+impl MetricsSource for BlackboxSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "blackbox";
@@ -255,7 +255,7 @@ impl MetricsSource for Blackbox {
         let loaded = match &*arguments.config_file {
             "" => {
                 let modules = arguments.inline();
-                Loaded {
+                LoadedModules {
                     modules: Arc::new(modules?),
                     written: None,
                 }
@@ -285,9 +285,13 @@ impl MetricsSource for Blackbox {
         self.arguments.targets(&own)
     }
 
-    async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(
+        &self,
+        query: &ScrapeQuery,
+        page: &mut Exposition,
+    ) -> Result<(), ComponentError> {
         let text = |name| query.get(name).unwrap_or_default();
-        let request = Request {
+        let request = ProbeRequest {
             module: text("module"),
             target: text("target"),
             hostname: text("hostname"),
@@ -301,10 +305,10 @@ impl MetricsSource for Blackbox {
     }
 }
 
-impl Blackbox {
+impl BlackboxSource {
     /// Returns the modules, reloading the file if it changed. If it is invalid, the previous
     /// modules stay in use.
-    fn modules(&self) -> Arc<Modules> {
+    fn modules(&self) -> Arc<ProbeModules> {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         let file = &*self.arguments.config_file;
         if !file.is_empty() && written(file) != loaded.written {
@@ -323,7 +327,7 @@ impl Blackbox {
     }
 
     /// Logs when a probe starts to fail and when it recovers.
-    fn log_transition(&self, request: &Request, failure: Option<ProbeError>) {
+    fn log_transition(&self, request: &ProbeRequest, failure: Option<ProbeError>) {
         let mut failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (request.module.to_owned(), request.target.to_owned());
         let has_changed = match &failure {
@@ -361,13 +365,13 @@ fn written(file: &str) -> Option<SystemTime> {
         .ok()
 }
 
-fn load(file: &str) -> Result<Loaded, String> {
+fn load(file: &str) -> Result<LoadedModules, String> {
     let failed = |why: String| format!("failed to load blackbox config from file {file}: {why}");
     // Get the modification time first, so that a concurrent write causes another reload.
     let written = written(file);
     let text = std::fs::read_to_string(file).map_err(|error| failed(error.to_string()))?;
-    let modules = Modules::read(&text).map_err(|wrong| failed(wrong.to_string()))?;
-    Ok(Loaded {
+    let modules = ProbeModules::read(&text).map_err(|wrong| failed(wrong.to_string()))?;
+    Ok(LoadedModules {
         modules: Arc::new(modules),
         written,
     })
@@ -483,7 +487,7 @@ mod tests {
         let text = format!("config_file = {:?}", file.path());
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         let ctx = ComponentContext::alone("prometheus.exporter.blackbox.x", services);
-        let blackbox = Blackbox::new(decode(&text).unwrap(), &ctx).unwrap();
+        let blackbox = BlackboxSource::new(decode(&text).unwrap(), &ctx).unwrap();
         // The kernel completes the handshake without a call to `accept`.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let target = listener.local_addr().unwrap();
@@ -494,7 +498,7 @@ mod tests {
             let headers = HeaderMap::from_iter([(TIMEOUT_HEADER, HeaderValue::from_static("9"))]);
             let mut page = Exposition::new();
             let collected = blackbox
-                .collect(&Query::of(&url, &headers), &mut page)
+                .collect(&ScrapeQuery::of(&url, &headers), &mut page)
                 .await;
             collected.map(|()| page.finish())
         };

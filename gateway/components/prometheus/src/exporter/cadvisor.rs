@@ -35,14 +35,16 @@ use bollard::{
     query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder},
 };
 use collectors::{
-    containers::{Container, Containers, KINDS, Options, containerd, label_name},
-    unix::Paths,
+    containers::{
+        ContainerCollector, ContainerInfo, ContainerOptions, KINDS, containerd, label_name,
+    },
+    unix::HostPaths,
 };
-use common::{ArgumentError, blocks::http_client::HttpClient, docker::Host};
+use common::{ArgumentError, blocks::http_client::HttpClient, docker::DockerHost};
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::dial::sentence,
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
@@ -132,7 +134,8 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        Host::parse(&self.docker_host).map_err(|why| ArgumentError::new("docker_host", why))?;
+        DockerHost::parse(&self.docker_host)
+            .map_err(|why| ArgumentError::new("docker_host", why))?;
         for (list, names) in [
             ("enabled_metrics", &self.enabled_metrics),
             ("disabled_metrics", &self.disabled_metrics),
@@ -190,17 +193,17 @@ impl Arguments {
 
 /// Collects metrics of the containers on this host.
 #[derive(Debug)]
-pub struct Cadvisor {
+pub struct CadvisorSource {
     arguments: Arguments,
-    host: Host,
+    host: DockerHost,
     client: HttpClient,
-    containers: Arc<Containers>,
-    engine: Mutex<Engine>,
+    containers: Arc<ContainerCollector>,
+    engine: Mutex<DockerCache>,
 }
 
 /// Cached responses from Docker.
 #[derive(Debug, Default)]
-struct Engine {
+struct DockerCache {
     /// Size of each container's writable layer, in bytes.
     sizes: HashMap<String, u64>,
     asked: Option<Instant>,
@@ -210,7 +213,7 @@ struct Engine {
     said: Option<String>,
 }
 
-impl MetricsSource for Cadvisor {
+impl MetricsSource for CadvisorSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "cadvisor";
@@ -223,24 +226,24 @@ impl MetricsSource for Cadvisor {
                 .cloned()
                 .collect()
         };
-        let options = Options {
-            paths: Paths::default(),
+        let options = ContainerOptions {
+            paths: HostPaths::default(),
             kinds: arguments.kinds(),
             only_containers: arguments.docker_only,
             without_root: arguments.disable_root_cgroup_stats,
             prefixes: given(&arguments.raw_cgroup_prefix_allowlist),
         };
         Ok(Self {
-            host: Host::parse(&arguments.docker_host)
+            host: DockerHost::parse(&arguments.docker_host)
                 .map_err(|why| format!("docker_host {why}"))?,
             client: HttpClient::new(&Default::default())?,
-            containers: Arc::new(Containers::new(options)),
+            containers: Arc::new(ContainerCollector::new(options)),
             engine: Mutex::default(),
             arguments,
         })
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         let asked = tokio::time::timeout(ENGINE_TIMEOUT, self.list_containers()).await;
         let known = asked.unwrap_or_else(|_| Err(format!("no response within {ENGINE_TIMEOUT:?}")));
         let known = self.metadata_or_cached(known);
@@ -256,8 +259,8 @@ impl MetricsSource for Cadvisor {
     }
 }
 
-impl Cadvisor {
-    fn engine<T>(&self, action: impl FnOnce(&mut Engine) -> T) -> T {
+impl CadvisorSource {
+    fn engine<T>(&self, action: impl FnOnce(&mut DockerCache) -> T) -> T {
         action(&mut self.engine.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -265,8 +268,8 @@ impl Cadvisor {
     /// are exposed by ID only.
     fn metadata_or_cached(
         &self,
-        known: Result<HashMap<String, Container>, String>,
-    ) -> HashMap<String, Container> {
+        known: Result<HashMap<String, ContainerInfo>, String>,
+    ) -> HashMap<String, ContainerInfo> {
         let (known, why) = match known {
             Ok(known) => (known, None),
             Err(why) => (HashMap::new(), Some(why)),
@@ -287,7 +290,7 @@ impl Cadvisor {
     }
 
     /// Lists containers from both Docker and containerd.
-    async fn list_containers(&self) -> Result<HashMap<String, Container>, String> {
+    async fn list_containers(&self) -> Result<HashMap<String, ContainerInfo>, String> {
         let (docker, containerd) = tokio::join!(self.list_docker(), self.list_containerd());
         match (docker, containerd) {
             // Docker runs its own containerd, which has no Kubernetes containers.
@@ -303,26 +306,26 @@ impl Cadvisor {
 
     async fn list_containerd(
         &self,
-    ) -> Result<HashMap<String, Container>, containerd::ContainerdError> {
+    ) -> Result<HashMap<String, ContainerInfo>, containerd::ContainerdError> {
         let arguments = &self.arguments;
         let socket = arguments.containerd_host.trim_start_matches("unix://");
         let namespace = &arguments.containerd_namespace;
         let listed = containerd::containers(Path::new(socket), namespace).await?;
         let known = listed.into_iter().map(|container| {
-            let about = Container {
+            let about = ContainerInfo {
                 labels: self.labels(&container.labels),
                 shares_network: container.shares_network(),
                 image: container.image,
-                ..Container::default()
+                ..ContainerInfo::default()
             };
             (container.id, about)
         });
         Ok(known.collect())
     }
 
-    async fn list_docker(&self) -> Result<HashMap<String, Container>, ComponentError> {
+    async fn list_docker(&self) -> Result<HashMap<String, ContainerInfo>, ComponentError> {
         let engine = self.host.connect(&self.client, ENGINE_TIMEOUT)?;
-        let is_due = |engine: &mut Engine| {
+        let is_due = |engine: &mut DockerCache| {
             let is_due = engine
                 .asked
                 .is_none_or(|asked| asked.elapsed() >= SIZES_INTERVAL);
@@ -383,11 +386,11 @@ impl Cadvisor {
         Ok(known)
     }
 
-    fn about(&self, container: &ContainerSummary) -> Container {
+    fn about(&self, container: &ContainerSummary) -> ContainerInfo {
         let names = container.names.iter().flatten();
         let host = container.host_config.as_ref();
         let network = host.and_then(|host| host.network_mode.as_deref());
-        Container {
+        ContainerInfo {
             name: names
                 .map(|name| name.trim_start_matches('/').to_owned())
                 .next()

@@ -45,11 +45,11 @@ use std::{
     time::Duration,
 };
 
-use collectors::cloudwatch::{self, CloudWatch, Job, Kind, Service};
+use collectors::cloudwatch::{self, CloudWatch, CloudWatchJob, JobKind, SupportedService};
 use common::{ArgumentError, ArgumentWarning};
 use engine::{
     graph::{ComponentContext, ComponentError},
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
@@ -83,21 +83,21 @@ pub struct Arguments {
     debug: bool,
     /// Collects metrics for all discovered resources of a service.
     #[block]
-    discovery: Vec<Discovery>,
+    discovery: Vec<DiscoveryJob>,
     /// Collects metrics with a fixed set of dimensions.
     #[block(name = "static")]
-    fixed: Vec<Static>,
+    fixed: Vec<StaticJob>,
     /// Collects metrics from a custom namespace.
     #[block]
     custom_namespace: Vec<CustomNamespace>,
     /// Queries AWS in the background instead of on each scrape.
     #[block(default)]
-    decoupled_scraping: Decoupled,
+    decoupled_scraping: DecoupledScraping,
 }
 
 /// Settings for querying AWS in the background.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Decoupled {
+pub struct DecoupledScraping {
     /// Serves scrapes from the results of the last background query.
     #[attr(default = false)]
     enabled: bool,
@@ -108,7 +108,7 @@ pub struct Decoupled {
 
 /// Arguments shared by all job types.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Common {
+pub struct CommonJobArguments {
     /// AWS regions to query.
     #[attr]
     regions: Vec<String>,
@@ -130,15 +130,15 @@ pub struct Common {
     /// IAM role to assume. The job runs once for each role, or with the default credentials if
     /// there is none.
     #[block]
-    role: Vec<Role>,
+    role: Vec<RoleBlock>,
     /// A metric to collect.
     #[block(min = 1)]
-    metric: Vec<Metric>,
+    metric: Vec<MetricBlock>,
 }
 
 /// An IAM role to assume.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Role {
+pub struct RoleBlock {
     /// ARN of the role.
     #[attr]
     role_arn: String,
@@ -149,7 +149,7 @@ pub struct Role {
 
 /// A metric to collect.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Metric {
+pub struct MetricBlock {
     /// Name of the metric in CloudWatch.
     #[attr]
     name: String,
@@ -173,7 +173,7 @@ pub struct Metric {
 
 /// Collects metrics for all discovered resources of a service.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Discovery {
+pub struct DiscoveryJob {
     /// CloudWatch namespace of the service, such as `AWS/EC2`.
     #[attr(name = "type")]
     kind: String,
@@ -190,12 +190,12 @@ pub struct Discovery {
     #[attr(default = false)]
     add_cloudwatch_timestamp: bool,
     #[squash]
-    common: Common,
+    common: CommonJobArguments,
 }
 
 /// Collects metrics with a fixed set of dimensions.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Static {
+pub struct StaticJob {
     #[label]
     name: String,
     /// CloudWatch namespace of the metrics.
@@ -205,7 +205,7 @@ pub struct Static {
     #[attr]
     dimensions: BTreeMap<String, String>,
     #[squash]
-    common: Common,
+    common: CommonJobArguments,
 }
 
 /// Collects metrics from a custom namespace.
@@ -226,10 +226,10 @@ pub struct CustomNamespace {
     #[attr(default = false)]
     add_cloudwatch_timestamp: bool,
     #[squash]
-    common: Common,
+    common: CommonJobArguments,
 }
 
-impl Default for Decoupled {
+impl Default for DecoupledScraping {
     fn default() -> Self {
         Self {
             enabled: false,
@@ -251,10 +251,10 @@ impl Arguments {
             return Err(ArgumentError::new("discovery", why));
         }
         for namespace in self.discovery_exported_tags.keys() {
-            let service = Service::named(namespace);
-            let is_there = |service: &Service| {
+            let service = SupportedService::named(namespace);
+            let is_there = |service: &SupportedService| {
                 let mut all = self.discovery.iter();
-                all.any(|job| Service::named(&job.kind).as_ref() == Some(service))
+                all.any(|job| SupportedService::named(&job.kind).as_ref() == Some(service))
             };
             if !service.as_ref().is_some_and(is_there) {
                 let why = format!("contains {namespace:?}, but no discovery block has that type");
@@ -270,7 +270,8 @@ impl Arguments {
         let tags = self.discovery_exported_tags.keys();
         let names = jobs.chain(tags.map(|name| ("discovery_exported_tags", name)));
         let old = names.filter_map(|(argument, name)| {
-            let service = Service::named(name).filter(|service| service.namespace != name)?;
+            let service =
+                SupportedService::named(name).filter(|service| service.namespace != name)?;
             let why = format!(
                 "uses the deprecated alias {name:?}; use {:?}",
                 service.namespace
@@ -280,11 +281,11 @@ impl Arguments {
         old.collect()
     }
 
-    fn jobs(&self) -> Result<Vec<Job>, ArgumentError> {
+    fn jobs(&self) -> Result<Vec<CloudWatchJob>, ArgumentError> {
         let mut jobs = Vec::new();
         for job in &self.discovery {
             let wrong = |why| ArgumentError::new("discovery", why);
-            let service = Service::named(&job.kind).ok_or_else(|| {
+            let service = SupportedService::named(&job.kind).ok_or_else(|| {
                 let why = format!(
                     "has the type {:?}, which is not a supported AWS namespace",
                     job.kind
@@ -303,8 +304,8 @@ impl Arguments {
             }
             let mut exported = self.discovery_exported_tags.iter();
             let exported =
-                exported.find(|(name, _)| Service::named(name).as_ref() == Some(&service));
-            let kind = Kind::Discovery {
+                exported.find(|(name, _)| SupportedService::named(name).as_ref() == Some(&service));
+            let kind = JobKind::Discovery {
                 service,
                 search_tags: tags,
                 dimensions: job.dimension_name_requirements.clone(),
@@ -315,8 +316,8 @@ impl Arguments {
             jobs.push(job.common.job(kind, has_time).map_err(wrong)?);
         }
         for job in &self.fixed {
-            let service = Service::named(&job.namespace);
-            let kind = Kind::Static {
+            let service = SupportedService::named(&job.namespace);
+            let kind = JobKind::Static {
                 name: job.name.clone(),
                 namespace: service
                     .map_or(&*job.namespace, |service| service.namespace)
@@ -330,7 +331,7 @@ impl Arguments {
             );
         }
         for job in &self.custom_namespace {
-            let kind = Kind::Namespace {
+            let kind = JobKind::Namespace {
                 name: job.name.clone(),
                 namespace: job.namespace.clone(),
                 dimensions: job.dimension_name_requirements.clone(),
@@ -344,8 +345,8 @@ impl Arguments {
     }
 }
 
-impl Common {
-    fn job(&self, kind: Kind, has_time: bool) -> Result<Job, String> {
+impl CommonJobArguments {
+    fn job(&self, kind: JobKind, has_time: bool) -> Result<CloudWatchJob, String> {
         if self.regions.is_empty() {
             return Err("needs at least one region".to_owned());
         }
@@ -353,15 +354,15 @@ impl Common {
             .metric
             .iter()
             .map(|metric| self.metric(metric, has_time));
-        let roles = self.role.iter().map(|role| cloudwatch::Role {
+        let roles = self.role.iter().map(|role| cloudwatch::AssumedRole {
             arn: role.role_arn.clone(),
             external_id: role.external_id.clone(),
         });
         let mut roles: Vec<_> = roles.collect();
         if roles.is_empty() {
-            roles.push(cloudwatch::Role::default());
+            roles.push(cloudwatch::AssumedRole::default());
         }
-        Ok(Job {
+        Ok(CloudWatchJob {
             kind,
             regions: self.regions.clone(),
             roles,
@@ -371,7 +372,11 @@ impl Common {
     }
 
     /// Fills a metric's unset arguments from the job. A zero duration counts as unset.
-    fn metric(&self, metric: &Metric, has_time: bool) -> Result<cloudwatch::Metric, String> {
+    fn metric(
+        &self,
+        metric: &MetricBlock,
+        has_time: bool,
+    ) -> Result<cloudwatch::MetricConfig, String> {
         let name = &metric.name;
         let given = |own: Option<Duration>, of_job: Option<Duration>| {
             let known = |time: &Duration| !time.is_zero();
@@ -391,7 +396,7 @@ impl Common {
             let why = "is shorter than its period, so no data point would be complete";
             return Err(format!("has the metric {name:?} with a length that {why}"));
         }
-        Ok(cloudwatch::Metric {
+        Ok(cloudwatch::MetricConfig {
             name: name.clone(),
             statistics: metric.statistics.clone(),
             period,
@@ -405,15 +410,15 @@ impl Common {
 
 /// Collects metrics from CloudWatch.
 #[derive(Debug)]
-pub struct Metrics {
+pub struct CloudWatchSource {
     instance: String,
     cloudwatch: CloudWatch,
-    decoupled: Decoupled,
+    decoupled: DecoupledScraping,
     /// Result of the last background query.
     found: Mutex<Option<Exposition>>,
 }
 
-impl MetricsSource for Metrics {
+impl MetricsSource for CloudWatchSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "cloudwatch";
@@ -421,7 +426,7 @@ impl MetricsSource for Metrics {
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let jobs = arguments.jobs()?;
         let roles: BTreeSet<_> = jobs.iter().flat_map(|job| job.roles.clone()).collect();
-        let endpoints = client::Endpoints {
+        let endpoints = client::AwsEndpoints {
             sts_region: arguments.sts_region,
             is_fips: !arguments.fips_disabled,
         };
@@ -450,7 +455,7 @@ impl MetricsSource for Metrics {
         }
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         if !self.decoupled.enabled {
             self.cloudwatch.collect(page).await;
             return Ok(());
@@ -523,7 +528,7 @@ mod tests {
                 ("C", (300, 300), true, false),
             ]
         );
-        assert_eq!(jobs[0].roles, [cloudwatch::Role::default()]);
+        assert_eq!(jobs[0].roles, [cloudwatch::AssumedRole::default()]);
     }
 
     #[test]

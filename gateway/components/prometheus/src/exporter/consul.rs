@@ -25,7 +25,7 @@
 
 use std::{env, time::Duration};
 
-use collectors::consul::{Consul, Options};
+use collectors::consul::{ConsulCollector, ConsulOptions};
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClientArguments, TlsConfig},
@@ -33,7 +33,7 @@ use common::{
 use engine::{
     graph::{ComponentContext, ComponentError},
     relabel::search,
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
@@ -139,12 +139,12 @@ impl Arguments {
 
 /// Collects metrics from one Consul cluster.
 #[derive(Debug)]
-pub struct Cluster {
+pub struct ConsulSource {
     instance: String,
-    consul: Consul,
+    consul: ConsulCollector,
 }
 
-impl MetricsSource for Cluster {
+impl MetricsSource for ConsulSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "consul";
@@ -161,7 +161,7 @@ impl MetricsSource for Cluster {
         }
         let (url, client) = client.at(&arguments.url())?;
         let web = web(&url, &client, arguments.timeout, MAX_RESPONSE_BYTES)?;
-        let options = Options {
+        let options = ConsulOptions {
             allow_stale: arguments.allow_stale,
             require_consistent: arguments.require_consistent,
             key_prefix: arguments.kv_prefix,
@@ -172,7 +172,7 @@ impl MetricsSource for Cluster {
         };
         let instance = instance(&url);
         Ok(Self {
-            consul: Consul::new(web, instance.clone(), options),
+            consul: ConsulCollector::new(web, instance.clone(), options),
             instance,
         })
     }
@@ -181,7 +181,7 @@ impl MetricsSource for Cluster {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.consul.collect(page).await;
         Ok(())
     }

@@ -20,12 +20,12 @@
 //!
 //! Corten adds the metric `dnsmasq_up`, which is 0 while the server does not respond.
 
-use collectors::dnsmasq::Dnsmasq;
+use collectors::dnsmasq::DnsmasqCollector;
 use common::ArgumentError;
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::listener::has_port,
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 
@@ -59,19 +59,19 @@ impl Arguments {
 
 /// Collects metrics from one dnsmasq server.
 #[derive(Debug)]
-pub struct Server {
+pub struct DnsmasqSource {
     address: String,
-    dnsmasq: Dnsmasq,
+    dnsmasq: DnsmasqCollector,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for DnsmasqSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "dnsmasq";
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let (address, leases) = (arguments.address, arguments.leases_file.into());
-        let dnsmasq = Dnsmasq::new(address.clone(), leases, arguments.expose_leases);
+        let dnsmasq = DnsmasqCollector::new(address.clone(), leases, arguments.expose_leases);
         Ok(Self { address, dnsmasq })
     }
 
@@ -79,7 +79,7 @@ impl MetricsSource for Server {
         self.address.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.dnsmasq.collect(page).await;
         Ok(())
     }

@@ -27,14 +27,14 @@
 
 use std::time::Duration;
 
-use collectors::elasticsearch::{Elasticsearch, Options};
+use collectors::elasticsearch::{ElasticsearchCollector, ElasticsearchOptions};
 use common::{
     ArgumentError,
     blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig},
 };
 use engine::{
     graph::{ComponentContext, ComponentError},
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 
@@ -144,12 +144,12 @@ impl Arguments {
 
 /// Collects metrics from one Elasticsearch cluster.
 #[derive(Debug)]
-pub struct Cluster {
+pub struct ElasticsearchSource {
     instance: String,
-    server: Elasticsearch,
+    server: ElasticsearchCollector,
 }
 
-impl MetricsSource for Cluster {
+impl MetricsSource for ElasticsearchSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "elasticsearch";
@@ -157,7 +157,7 @@ impl MetricsSource for Cluster {
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let (url, client) = arguments.client().at(&arguments.address)?;
         let web = web(&url, &client, arguments.timeout, MAX_RESPONSE_BYTES)?;
-        let options = Options {
+        let options = ElasticsearchOptions {
             node: Some(arguments.node).filter(|_| !arguments.all),
             indices: arguments.indices,
             shards: arguments.shards,
@@ -176,7 +176,7 @@ impl MetricsSource for Cluster {
         }
         Ok(Self {
             instance: instance(&url),
-            server: Elasticsearch::new(web, shown, options),
+            server: ElasticsearchCollector::new(web, shown, options),
         })
     }
 
@@ -184,7 +184,7 @@ impl MetricsSource for Cluster {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.server.collect(page).await;
         Ok(())
     }

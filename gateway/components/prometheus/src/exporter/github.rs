@@ -26,14 +26,14 @@
 
 use std::{fs, time::Duration};
 
-use collectors::github::{App, GitHub, Options};
+use collectors::github::{GitHub, GitHubApp, GitHubOptions};
 use common::{
     ArgumentError, ArgumentWarning,
     blocks::http_client::{Authorization, HttpClientArguments},
 };
 use engine::{
     graph::{ComponentContext, ComponentError},
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
@@ -149,13 +149,13 @@ impl Arguments {
         }
     }
 
-    fn app(&self) -> Result<Option<App>, String> {
+    fn app(&self) -> Result<Option<GitHubApp>, String> {
         if !self.has_app() {
             return Ok(None);
         }
         let path = &self.github_app_key_path;
         let key = fs::read(path).map_err(|error| format!("github_app_key_path: {path}: {error}"));
-        let app = App::new(self.github_app_id, self.github_app_installation_id, &key?);
+        let app = GitHubApp::new(self.github_app_id, self.github_app_installation_id, &key?);
         app.map(Some)
             .map_err(|why| format!("github_app_key_path: {path} {why}"))
     }
@@ -163,12 +163,12 @@ impl Arguments {
 
 /// Collects metrics of GitHub repositories.
 #[derive(Debug)]
-pub struct Repositories {
+pub struct GitHubSource {
     instance: String,
     github: GitHub,
 }
 
-impl MetricsSource for Repositories {
+impl MetricsSource for GitHubSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "github";
@@ -176,7 +176,7 @@ impl MetricsSource for Repositories {
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let (url, client) = arguments.client().at(&arguments.api_url)?;
         let web = web(&url, &client, TIMEOUT, MAX_RESPONSE_BYTES)?;
-        let options = Options {
+        let options = GitHubOptions {
             app: arguments.app()?,
             repositories: arguments.repositories,
             organizations: arguments.organizations,
@@ -192,7 +192,7 @@ impl MetricsSource for Repositories {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         Ok(self.github.collect(page).await?)
     }
 }

@@ -24,16 +24,16 @@
 
 use std::time::Duration;
 
-use collectors::kafka::{Kafka, Matches, Options};
+use collectors::kafka::{KafkaCollector, KafkaOptions, Matches};
 use common::{
     ArgumentError,
     blocks::http_client::TlsConfig,
-    kafka::{Access, check_brokers, with_password},
+    kafka::{KafkaConnectionConfig, check_brokers, with_password},
 };
 use engine::{
     graph::{ComponentContext, ComponentError},
     relabel::search,
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
@@ -212,7 +212,7 @@ impl Arguments {
         }
     }
 
-    fn access(&self) -> Result<Access, ComponentError> {
+    fn access(&self) -> Result<KafkaConnectionConfig, ComponentError> {
         let tls = TlsConfig {
             ca_file: self.ca_file.clone(),
             cert_file: self.cert_file.clone(),
@@ -229,11 +229,11 @@ impl Arguments {
             let sasl = with_password(self.mechanism()?, &self.sasl_username, self.password())?;
             Ok::<_, ComponentError>(sasl)
         });
-        Ok(Access {
+        Ok(KafkaConnectionConfig {
             tls: tls.transpose()?,
             sasl: sasl.transpose()?,
             timeout: TIMEOUT,
-            ..Access::new(&self.kafka_uris, "kafka_exporter")
+            ..KafkaConnectionConfig::new(&self.kafka_uris, "kafka_exporter")
         })
     }
 
@@ -259,18 +259,18 @@ fn matches(filter: &str, exclude: &str) -> Result<Matches, String> {
 
 /// Collects metrics from one Kafka cluster.
 #[derive(Debug)]
-pub struct Server {
+pub struct KafkaSource {
     instance: String,
-    kafka: Kafka,
+    kafka: KafkaCollector,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for KafkaSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "kafka";
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
-        let options = Options {
+        let options = KafkaOptions {
             topics: matches(
                 &arguments.topics_filter_regex,
                 &arguments.topics_exclude_regex,
@@ -291,7 +291,7 @@ impl MetricsSource for Server {
         };
         Ok(Self {
             instance,
-            kafka: Kafka::new(arguments.access()?.cluster(), options),
+            kafka: KafkaCollector::new(arguments.access()?.cluster(), options),
         })
     }
 
@@ -299,7 +299,7 @@ impl MetricsSource for Server {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         Ok(self.kafka.collect(page).await?)
     }
 }

@@ -22,12 +22,12 @@
 
 use std::time::Duration;
 
-use collectors::memcached::Memcached;
+use collectors::memcached::MemcachedCollector;
 use common::{ArgumentError, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::listener::has_port,
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 
@@ -65,12 +65,12 @@ impl Arguments {
 
 /// Collects metrics from one memcached server.
 #[derive(Debug)]
-pub struct Server {
+pub struct MemcachedSource {
     address: String,
-    memcached: Memcached,
+    memcached: MemcachedCollector,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for MemcachedSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "memcached";
@@ -78,7 +78,7 @@ impl MetricsSource for Server {
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let dialer = dialer(arguments.tls_config.as_ref())?;
         let address = arguments.address;
-        let memcached = Memcached::new(dialer, address.clone(), arguments.timeout);
+        let memcached = MemcachedCollector::new(dialer, address.clone(), arguments.timeout);
         Ok(Self { address, memcached })
     }
 
@@ -86,7 +86,7 @@ impl MetricsSource for Server {
         self.address.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.memcached.collect(page).await;
         Ok(())
     }

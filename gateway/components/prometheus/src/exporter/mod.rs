@@ -32,7 +32,7 @@ pub mod statsd;
 pub mod unix;
 mod web;
 
-pub use source::{Exporter, MetricsSource};
+pub use source::{ExporterComponent, MetricsSource};
 
 use engine::{
     discovery::Target,

@@ -32,11 +32,11 @@
 
 use std::time::Duration;
 
-use collectors::mongodb::{Address, MongoDb, Options};
+use collectors::mongodb::{ConnectionString, MongoDb, MongoDbOptions};
 use common::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
@@ -112,7 +112,7 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        let address = Address::parse(self.mongodb_uri.expose());
+        let address = ConnectionString::parse(self.mongodb_uri.expose());
         address
             .map(drop)
             .map_err(|error| ArgumentError::new("mongodb_uri", error))
@@ -131,11 +131,11 @@ impl Arguments {
         lost.map(|(name, _)| (name, why.to_owned())).collect()
     }
 
-    fn options(&self) -> Options {
+    fn options(&self) -> MongoDbOptions {
         let all = self.collect_all;
         let collections = |is_wanted: bool| all || (self.discovering_mode && is_wanted);
         let operations = all || self.enable_currentop_metrics;
-        Options {
+        MongoDbOptions {
             is_direct: self.direct_connect,
             has_old_names: self.compatible_mode,
             databases: all || self.enable_db_stats,
@@ -158,19 +158,19 @@ impl Arguments {
 
 /// Collects metrics from a MongoDB server or replica set.
 #[derive(Debug)]
-pub struct Server {
+pub struct MongoDbSource {
     instance: String,
     mongodb: MongoDb,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for MongoDbSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "mongodb";
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let text = arguments.mongodb_uri.expose();
-        let address = Address::parse(text).map_err(|why| format!("mongodb_uri {why}"))?;
+        let address = ConnectionString::parse(text).map_err(|why| format!("mongodb_uri {why}"))?;
         let tls = address.tls.as_ref().map(|tls| TlsConfig {
             ca_file: tls.ca_file.clone(),
             // One file contains both the certificate and the key.
@@ -181,7 +181,7 @@ impl MetricsSource for Server {
         });
         let dialer = dialer(tls.as_ref())?;
         Ok(Self {
-            instance: Address::place(text),
+            instance: ConnectionString::place(text),
             mongodb: MongoDb::new(address, dialer, arguments.options()),
         })
     }
@@ -190,7 +190,7 @@ impl MetricsSource for Server {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.mongodb.collect(page).await;
         Ok(())
     }

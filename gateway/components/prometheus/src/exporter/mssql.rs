@@ -44,11 +44,11 @@
 
 use std::time::Duration;
 
-use collectors::mssql::{Encryption, Options, Queries, Source, SqlServer};
+use collectors::mssql::{DataSource, EncryptionMode, QuerySet, SqlServer, SqlServerOptions};
 use common::{ArgumentError, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use syntax::{OptionalSecret, Secret};
@@ -102,28 +102,30 @@ impl Arguments {
             }
         }
         self.queries()?;
-        let source = Source::parse(self.connection_string.expose());
+        let source = DataSource::parse(self.connection_string.expose());
         source
             .map(drop)
             .map_err(|error| ArgumentError::new("connection_string", error))
     }
 
-    fn queries(&self) -> Result<Queries, ArgumentError> {
+    fn queries(&self) -> Result<QuerySet, ArgumentError> {
         match self.query_config.expose().trim() {
-            "" => Ok(Queries::default()),
-            text => Queries::parse(text).map_err(|error| ArgumentError::new("query_config", error)),
+            "" => Ok(QuerySet::default()),
+            text => {
+                QuerySet::parse(text).map_err(|error| ArgumentError::new("query_config", error))
+            }
         }
     }
 }
 
 /// Collects metrics from one SQL Server instance.
 #[derive(Debug)]
-pub struct Server {
+pub struct SqlServerSource {
     instance: String,
     server: SqlServer,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for SqlServerSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "mssql";
@@ -131,7 +133,7 @@ impl MetricsSource for Server {
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let text = arguments.connection_string.expose();
         let source =
-            Source::parse(text).map_err(|why| ArgumentError::new("connection_string", why))?;
+            DataSource::parse(text).map_err(|why| ArgumentError::new("connection_string", why))?;
         let tls = TlsConfig {
             ca_file: source.certificate_file.clone(),
             insecure_skip_verify: source.trusts_all,
@@ -139,13 +141,13 @@ impl MetricsSource for Server {
         };
         // ALPN applies only in strict mode, where TLS starts before TDS.
         let tls = match source.encryption {
-            Encryption::Never => None,
-            Encryption::Strict => Some(tls.client(&["tds/8.0"])?),
-            Encryption::Preferred | Encryption::Required => Some(tls.client(&[])?),
+            EncryptionMode::Never => None,
+            EncryptionMode::Strict => Some(tls.client(&["tds/8.0"])?),
+            EncryptionMode::Preferred | EncryptionMode::Required => Some(tls.client(&[])?),
         };
         Ok(Self {
-            instance: Source::place(text),
-            server: SqlServer::new(Options {
+            instance: DataSource::place(text),
+            server: SqlServer::new(SqlServerOptions {
                 source,
                 dialer: dialer(None)?,
                 tls: tls.map(|tls| tls.config()).transpose()?,
@@ -161,7 +163,7 @@ impl MetricsSource for Server {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         Ok(self.server.collect(page).await?)
     }
 }

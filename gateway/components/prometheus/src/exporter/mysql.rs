@@ -31,11 +31,11 @@
 
 use std::{collections::BTreeSet, env};
 
-use collectors::mysql::{Mysql, Options, Source, collectors, default_collectors};
+use collectors::mysql::{DataSource, MysqlCollector, MysqlOptions, collectors, default_collectors};
 use common::{ArgumentError, ArgumentWarning};
 use engine::{
     graph::{ComponentContext, ComponentError},
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
@@ -74,19 +74,19 @@ pub struct Arguments {
     log_slow_filter: bool,
     /// Configures the `heartbeat` collector.
     #[block(default)]
-    heartbeat: Heartbeat,
+    heartbeat: HeartbeatBlock,
     /// Configures the `info_schema.processlist` collector.
     #[block(name = "info_schema.processlist", default)]
-    processlist: Processlist,
+    processlist: ProcesslistBlock,
     /// Configures the `info_schema.tables` collector.
     #[block(name = "info_schema.tables", default)]
-    tables: Tables,
+    tables: TablesBlock,
     /// Configures the `mysql.user` collector.
     #[block(name = "mysql.user", default)]
-    user: User,
+    user: UserBlock,
     /// Configures the `perf_schema.eventsstatements` collector.
     #[block(name = "perf_schema.eventsstatements", default)]
-    statements: Statements,
+    statements: StatementsBlock,
     /// Configures the `perf_schema.file_instances` collector.
     #[block(name = "perf_schema.file_instances", default)]
     file_instances: FileInstances,
@@ -97,7 +97,7 @@ pub struct Arguments {
 
 /// The table that a tool such as pt-heartbeat writes timestamps to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Heartbeat {
+pub struct HeartbeatBlock {
     /// Database of the heartbeat table.
     #[attr(default = "heartbeat")]
     database: String,
@@ -111,7 +111,7 @@ pub struct Heartbeat {
 
 /// Settings for thread state metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Processlist {
+pub struct ProcesslistBlock {
     /// Minimum time a thread must be in its state to be counted, in seconds.
     #[attr(default)]
     min_time: i64,
@@ -125,7 +125,7 @@ pub struct Processlist {
 
 /// Settings for table size metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Tables {
+pub struct TablesBlock {
     /// Comma-separated databases to collect table metrics for, or `*` for all.
     #[attr(default = "*")]
     databases: String,
@@ -133,7 +133,7 @@ pub struct Tables {
 
 /// Settings for user limit metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct User {
+pub struct UserBlock {
     /// Also collects user privileges.
     #[attr(default)]
     privileges: bool,
@@ -141,7 +141,7 @@ pub struct User {
 
 /// Settings for statement digest metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Statements {
+pub struct StatementsBlock {
     /// Maximum number of statements to expose, ordered by total time.
     #[attr(default = 250)]
     limit: i64,
@@ -198,8 +198,8 @@ impl Arguments {
         unknown.collect()
     }
 
-    fn source(&self) -> Result<Source, ArgumentError> {
-        Source::parse(self.data_source_name.expose())
+    fn source(&self) -> Result<DataSource, ArgumentError> {
+        DataSource::parse(self.data_source_name.expose())
             .map_err(|error| ArgumentError::new("data_source_name", error))
     }
 
@@ -220,9 +220,9 @@ impl Arguments {
         chosen
     }
 
-    fn options(self, source: Source) -> Options {
+    fn options(self, source: DataSource) -> MysqlOptions {
         let databases = self.tables.databases.split(',').map(str::trim);
-        Options {
+        MysqlOptions {
             source,
             collectors: self.collectors(),
             lock_wait_timeout: self
@@ -258,16 +258,16 @@ impl Arguments {
     }
 
     /// Creates an exporter for `source`, ignoring `data_source_name`.
-    pub fn of(self, source: Source) -> Mysql {
-        Mysql::new(self.options(source))
+    pub fn of(self, source: DataSource) -> MysqlCollector {
+        MysqlCollector::new(self.options(source))
     }
 }
 
 /// Creates an exporter with the default options.
-pub fn usual(source: Source) -> Mysql {
-    Mysql::new(Options {
+pub fn usual(source: DataSource) -> MysqlCollector {
+    MysqlCollector::new(MysqlOptions {
         source,
-        ..Options::default()
+        ..MysqlOptions::default()
     })
 }
 
@@ -277,12 +277,12 @@ fn named(name: &str) -> Option<&'static str> {
 
 /// Collects metrics from one MySQL server.
 #[derive(Debug)]
-pub struct Server {
-    mysql: Mysql,
+pub struct MysqlSource {
+    mysql: MysqlCollector,
     instance: String,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for MysqlSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "mysql";
@@ -296,11 +296,11 @@ impl MetricsSource for Server {
             let name = name.ok_or_else(|| {
                 format!("set data_source_name or the environment variable {VARIABLE}")
             })?;
-            source = Source::parse(&name)
+            source = DataSource::parse(&name)
                 .map_err(|why| format!("the environment variable {VARIABLE} {why}"))?;
         }
         Ok(Self {
-            mysql: Mysql::new(arguments.options(source)),
+            mysql: MysqlCollector::new(arguments.options(source)),
             instance,
         })
     }
@@ -309,7 +309,7 @@ impl MetricsSource for Server {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.mysql.collect(page).await;
         Ok(())
     }

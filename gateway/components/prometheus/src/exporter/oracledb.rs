@@ -60,11 +60,13 @@ use std::{
     time::Duration,
 };
 
-use collectors::oracledb::{Database, Login, Options, Oracle, Source, SourceError};
+use collectors::oracledb::{
+    DataSource, DatabaseConfig, LoginCredentials, OracleCollector, OracleOptions, SourceError,
+};
 use common::{ArgumentError, ArgumentWarning};
 use engine::{
     graph::{ComponentContext, ComponentError},
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
@@ -169,7 +171,7 @@ impl Arguments {
         warnings
     }
 
-    fn databases(&self) -> Result<Vec<Database>, ArgumentError> {
+    fn databases(&self) -> Result<Vec<DatabaseConfig>, ArgumentError> {
         let wrong = |why: &str| Err(ArgumentError::new("connection_string", why));
         match (self.connection_string.expose(), &*self.databases) {
             ("", []) => wrong("is required if there is no database block"),
@@ -208,27 +210,27 @@ impl Arguments {
 }
 
 impl DatabaseBlock {
-    fn database(&self) -> Result<Database, SourceError> {
-        let login = Login {
+    fn database(&self) -> Result<DatabaseConfig, SourceError> {
+        let login = LoginCredentials {
             user: &self.username,
             password: self.password.expose(),
         };
-        Ok(Database {
+        Ok(DatabaseConfig {
             name: self.name.clone(),
             labels: self.labels.clone(),
-            source: Source::parse(self.connection_string.expose(), login)?,
+            source: DataSource::parse(self.connection_string.expose(), login)?,
         })
     }
 }
 
 /// Collects metrics from the configured Oracle databases.
 #[derive(Debug)]
-pub struct Databases {
+pub struct OracleSource {
     instance: String,
-    oracle: Oracle,
+    oracle: OracleCollector,
 }
 
-impl MetricsSource for Databases {
+impl MetricsSource for OracleSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "oracledb";
@@ -241,7 +243,7 @@ impl MetricsSource for Databases {
         };
         let path = |path: String| (!path.is_empty()).then(|| path.into());
         let custom = arguments.custom_metrics.into_iter();
-        let oracle = Oracle::new(Options {
+        let oracle = OracleCollector::new(OracleOptions {
             databases,
             default_metrics: path(arguments.default_metrics),
             custom_metrics: custom.filter_map(path).collect(),
@@ -254,7 +256,11 @@ impl MetricsSource for Databases {
         self.instance.clone()
     }
 
-    async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(
+        &self,
+        query: &ScrapeQuery,
+        page: &mut Exposition,
+    ) -> Result<(), ComponentError> {
         let patience = query.patience.filter(|patience| !patience.is_zero());
         let patience = patience
             .unwrap_or(SCRAPE_TIMEOUT)

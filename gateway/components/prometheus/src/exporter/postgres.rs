@@ -38,11 +38,14 @@
 
 use std::{collections::BTreeSet, env, path::PathBuf};
 
-use collectors::postgres::{Options, Postgres, Source, Statements, collector, default_collectors};
+use collectors::postgres::{
+    DataSource, PostgresCollector, PostgresOptions, StatStatementsOptions, collector,
+    default_collectors,
+};
 use common::{ArgumentError, ArgumentWarning};
 use engine::{
     graph::{ComponentContext, ComponentError},
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
@@ -75,7 +78,7 @@ pub struct Arguments {
     enabled_collectors: Vec<String>,
     /// Discovers the other databases on each server and runs the custom queries in them.
     #[block(default)]
-    autodiscovery: Autodiscovery,
+    autodiscovery: AutodiscoveryBlock,
     /// Configures the `stat_statements` collector.
     #[block(default)]
     stat_statements: StatStatements,
@@ -83,7 +86,7 @@ pub struct Arguments {
 
 /// Settings for database discovery.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Autodiscovery {
+pub struct AutodiscoveryBlock {
     /// Enables database discovery.
     #[attr(default)]
     enabled: bool,
@@ -162,7 +165,7 @@ impl Arguments {
         self.enabled_collectors.iter().map(known).collect()
     }
 
-    fn options(self) -> Result<Options, ArgumentError> {
+    fn options(self) -> Result<PostgresOptions, ArgumentError> {
         let mut found = sources(self.data_source_names.iter().map(Secret::expose))?;
         if found.is_empty() {
             let names = env::var(VARIABLE).unwrap_or_default();
@@ -176,10 +179,10 @@ impl Arguments {
     }
 
     /// Builds the exporter options for `sources`.
-    fn about(self, sources: Vec<Source>) -> Result<Options, ArgumentError> {
-        let usual = Statements::default();
+    fn about(self, sources: Vec<DataSource>) -> Result<PostgresOptions, ArgumentError> {
+        let usual = StatStatementsOptions::default();
         let or = |value, usual| if value == 0 { usual } else { value };
-        Ok(Options {
+        Ok(PostgresOptions {
             sources,
             collectors: self.collectors()?,
             defaults: !self.disable_default_metrics,
@@ -189,7 +192,7 @@ impl Arguments {
             discovery: self.autodiscovery.enabled,
             included_databases: self.autodiscovery.database_allowlist,
             excluded_databases: self.autodiscovery.database_denylist,
-            statements: Statements {
+            statements: StatStatementsOptions {
                 texts: self.stat_statements.include_query,
                 length: or(self.stat_statements.query_length, usual.length),
                 limit: or(self.stat_statements.limit, usual.limit),
@@ -213,32 +216,32 @@ impl Arguments {
     /// Fails if the arguments are invalid.
     pub fn of(
         self,
-        source: Source,
+        source: DataSource,
         excluded_databases: &[String],
-    ) -> Result<Postgres, ArgumentError> {
+    ) -> Result<PostgresCollector, ArgumentError> {
         let mut options = self.about(vec![source])?;
         options
             .excluded_databases
             .extend_from_slice(excluded_databases);
-        Ok(Postgres::new(options))
+        Ok(PostgresCollector::new(options))
     }
 }
 
 /// Creates an exporter with the default options.
-pub fn usual(source: Source, excluded_databases: &[String]) -> Postgres {
-    Postgres::new(Options {
+pub fn usual(source: DataSource, excluded_databases: &[String]) -> PostgresCollector {
+    PostgresCollector::new(PostgresOptions {
         sources: vec![source],
         collectors: default_collectors().collect(),
         defaults: true,
         settings: true,
         excluded_databases: excluded_databases.to_vec(),
-        ..Options::default()
+        ..PostgresOptions::default()
     })
 }
 
-fn sources<'a>(names: impl Iterator<Item = &'a str>) -> Result<Vec<Source>, ArgumentError> {
+fn sources<'a>(names: impl Iterator<Item = &'a str>) -> Result<Vec<DataSource>, ArgumentError> {
     let read = |(at, name)| {
-        Source::parse(name).map_err(|why| {
+        DataSource::parse(name).map_err(|why| {
             ArgumentError::new("data_source_names", format!("entry {} {why}", at + 1))
         })
     };
@@ -247,12 +250,12 @@ fn sources<'a>(names: impl Iterator<Item = &'a str>) -> Result<Vec<Source>, Argu
 
 /// Collects metrics from PostgreSQL servers.
 #[derive(Debug)]
-pub struct Servers {
-    postgres: Postgres,
+pub struct PostgresSource {
+    postgres: PostgresCollector,
     instance: String,
 }
 
-impl MetricsSource for Servers {
+impl MetricsSource for PostgresSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "postgres";
@@ -264,7 +267,7 @@ impl MetricsSource for Servers {
             _ => ctx.id().to_string(),
         };
         Ok(Self {
-            postgres: Postgres::new(options),
+            postgres: PostgresCollector::new(options),
             instance,
         })
     }
@@ -273,7 +276,7 @@ impl MetricsSource for Servers {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.postgres.collect(page).await;
         Ok(())
     }

@@ -32,15 +32,17 @@
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
-use collectors::processes::{Matcher, Name, Options, ProcessAttributes, Processes};
+use collectors::processes::{
+    Name, ProcessAttributes, ProcessCollector, ProcessMatcher, ProcessOptions,
+};
 use common::{
     ArgumentError, ArgumentWarning,
-    template::{Datum, Template},
+    template::{Template, TemplateValue},
 };
 use engine::{
     graph::{ComponentContext, ComponentError},
     relabel,
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use jiff::{Timestamp, tz::TimeZone};
 use protos::prometheus::exposition::Exposition;
@@ -73,13 +75,13 @@ pub struct Arguments {
     track_threads: bool,
     /// Selects processes and assigns them to groups.
     #[block(default)]
-    matcher: Vec<Group>,
+    matcher: Vec<MatcherBlock>,
 }
 
 /// Selects processes and assigns them to groups. A process must match every list that is set.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Group {
+pub struct MatcherBlock {
     /// Regular expressions that must all match the command line, with arguments joined by spaces.
     /// Named capture groups are available in `.Matches`.
     #[attr(default)]
@@ -117,19 +119,19 @@ impl Arguments {
     }
 }
 
-impl Group {
+impl MatcherBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         self.matcher().map(drop)
     }
 
-    fn matcher(&self) -> Result<Matcher, ArgumentError> {
+    fn matcher(&self) -> Result<ProcessMatcher, ArgumentError> {
         if self.comm.is_empty() && self.exe.is_empty() && self.cmdline.is_empty() {
             let why = "does not select any process: also set comm, exe or cmdline";
             return Err(ArgumentError::new("name", why));
         }
         let patterns = self.cmdline.iter().map(|source| relabel::search(source));
         let patterns: Result<_, _> = patterns.collect();
-        Ok(Matcher {
+        Ok(ProcessMatcher {
             comm: self.comm.clone(),
             programs: self.exe.clone(),
             command_line: patterns.map_err(|error| ArgumentError::new("cmdline", error))?,
@@ -156,32 +158,35 @@ fn namer(template: &str) -> Result<Name, ComponentError> {
     ))
 }
 
-fn fields(about: &ProcessAttributes, captured: &BTreeMap<String, String>) -> Result<Datum, String> {
-    let text = |text: &str| Datum::Text(text.to_owned());
+fn fields(
+    about: &ProcessAttributes,
+    captured: &BTreeMap<String, String>,
+) -> Result<TemplateValue, String> {
+    let text = |text: &str| TemplateValue::Text(text.to_owned());
     let captured = captured.iter();
     let captured = captured.map(|(name, value)| (name.clone(), text(value)));
     let started = (about.started * 1000.0).round() as i64;
     let started = Timestamp::from_millisecond(started).unwrap_or_default();
     let fields = [
-        ("Cgroups", Datum::texts(&about.control_groups)),
+        ("Cgroups", TemplateValue::string_list(&about.control_groups)),
         ("Comm", text(&about.comm)),
         ("ExeBase", text(about.program_name())),
         ("ExeFull", text(about.program())),
-        ("Matches", Datum::map(captured)?),
-        ("PID", Datum::Int(about.pid.into())),
+        ("Matches", TemplateValue::map(captured)?),
+        ("PID", TemplateValue::Int(about.pid.into())),
         (
             "StartTime",
-            Datum::Time(Box::new(started.to_zoned(TimeZone::UTC))),
+            TemplateValue::Time(Box::new(started.to_zoned(TimeZone::UTC))),
         ),
         ("Username", text(&about.user)),
     ];
-    Datum::map(fields.map(|(name, value)| (name.to_owned(), value)))
+    TemplateValue::map(fields.map(|(name, value)| (name.to_owned(), value)))
 }
 
 /// Collects metrics of the processes on this host.
 #[derive(Debug)]
 pub struct ProcessSource {
-    processes: Arc<Processes>,
+    processes: Arc<ProcessCollector>,
 }
 
 impl MetricsSource for ProcessSource {
@@ -190,9 +195,9 @@ impl MetricsSource for ProcessSource {
     const JOB: &'static str = "process";
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
-        let matchers = arguments.matcher.iter().map(Group::matcher);
+        let matchers = arguments.matcher.iter().map(MatcherBlock::matcher);
         let matchers: Result<_, _> = matchers.collect();
-        let processes = Processes::new(Options {
+        let processes = ProcessCollector::new(ProcessOptions {
             proc: PathBuf::from(arguments.procfs_path),
             matchers: matchers?,
             children: arguments.track_children,
@@ -206,7 +211,7 @@ impl MetricsSource for ProcessSource {
         })
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         let processes = self.processes.clone();
         // Reads from procfs can block.
         let look = tokio::task::spawn_blocking(move || {

@@ -24,11 +24,13 @@
 
 use std::{fs, time::Duration};
 
-use collectors::redis::{Address, Key, KeyListError, Options, Password, Redis, account};
+use collectors::redis::{
+    KeyListError, KeyPattern, PasswordSource, RedisAddress, RedisCollector, RedisOptions, account,
+};
 use common::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
@@ -147,7 +149,7 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        Address::parse(&self.redis_addr)
+        RedisAddress::parse(&self.redis_addr)
             .map_err(|error| ArgumentError::new("redis_addr", error))?;
         for (name, list) in self.keys() {
             keys(list).map_err(|error| ArgumentError::new(name, error))?;
@@ -200,13 +202,13 @@ impl Arguments {
         ]
     }
 
-    fn password(&self) -> Password {
+    fn password(&self) -> PasswordSource {
         let given = self.redis_password.as_ref().map_or("", Secret::expose);
         match (&*self.redis_password_file, &*self.redis_password_map_file) {
-            ("", "") if given.is_empty() => Password::None,
-            ("", "") => Password::Text(given.to_owned()),
-            ("", map) => Password::Map(map.into(), given.to_owned()),
-            (file, _) => Password::File(file.into()),
+            ("", "") if given.is_empty() => PasswordSource::None,
+            ("", "") => PasswordSource::Text(given.to_owned()),
+            ("", map) => PasswordSource::Map(map.into(), given.to_owned()),
+            (file, _) => PasswordSource::File(file.into()),
         }
     }
 
@@ -223,9 +225,9 @@ impl Arguments {
         scripts.collect()
     }
 
-    fn options(&self) -> Result<Options, ComponentError> {
+    fn options(&self) -> Result<RedisOptions, ComponentError> {
         let address =
-            Address::parse(&self.redis_addr).map_err(|why| format!("redis_addr {why}"))?;
+            RedisAddress::parse(&self.redis_addr).map_err(|why| format!("redis_addr {why}"))?;
         let (cert_file, key_file) = pair(&self.tls_client_cert_file, &self.tls_client_key_file);
         let tls = address.is_encrypted().then(|| TlsConfig {
             ca_file: self.tls_ca_cert_file.clone(),
@@ -237,7 +239,7 @@ impl Arguments {
         let password = self.password();
         // Fail early if a password file is unreadable. It is read again for each connection.
         account(&address, &self.redis_user, &password)?;
-        Ok(Options {
+        Ok(RedisOptions {
             dialer: dialer(tls.as_ref())?,
             address,
             user: self.redis_user.clone(),
@@ -270,19 +272,19 @@ impl Arguments {
     }
 }
 
-fn keys(list: &[String]) -> Result<Vec<Key>, KeyListError> {
-    let keys: Result<Vec<_>, _> = list.iter().map(|text| Key::parse(text)).collect();
+fn keys(list: &[String]) -> Result<Vec<KeyPattern>, KeyListError> {
+    let keys: Result<Vec<_>, _> = list.iter().map(|text| KeyPattern::parse(text)).collect();
     Ok(keys?.into_iter().flatten().collect())
 }
 
 /// Collects metrics from one Redis server.
 #[derive(Debug)]
-pub struct Server {
+pub struct RedisSource {
     instance: String,
-    redis: Redis,
+    redis: RedisCollector,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for RedisSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "redis";
@@ -291,7 +293,7 @@ impl MetricsSource for Server {
         let options = arguments.options()?;
         Ok(Self {
             instance: options.address.to_string(),
-            redis: Redis::new(options),
+            redis: RedisCollector::new(options),
         })
     }
 
@@ -299,7 +301,7 @@ impl MetricsSource for Server {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.redis.collect(page).await;
         Ok(())
     }

@@ -47,14 +47,14 @@ use std::{collections::BTreeMap, fs, time::Duration};
 
 use collectors::{
     BoxError,
-    snmp::{Config, Request, Settings, Snmp},
+    snmp::{ScrapeRequest, ScrapeSettings, SnmpCollector, SnmpConfig},
 };
 use common::{ArgumentError, ArgumentWarning};
 use engine::{
     discovery::Target,
     graph::{ComponentContext, ComponentError},
     relabel,
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
@@ -99,14 +99,14 @@ pub struct Arguments {
     config_files: Vec<String>,
     /// Whether the configured modules and auths `replace` the built-in ones or `merge` with them.
     #[attr(default)]
-    config_merge_strategy: Strategy,
+    config_merge_strategy: ConfigMergeStrategy,
     /// Devices to query, as maps with the keys `name`, `address` (or `__address__`), `module`,
     /// `auth`, `walk_params` and `snmp_context`. Other keys become labels.
     #[attr(default)]
     targets: Vec<Target>,
     /// A device to query.
     #[block(default)]
-    target: Vec<Device>,
+    target: Vec<TargetBlock>,
     /// Named walk settings, which devices select with `walk_params`.
     #[block(default)]
     walk_param: Vec<WalkParam>,
@@ -114,7 +114,7 @@ pub struct Arguments {
 
 /// How configured modules and auths combine with the built-in ones.
 #[derive(syntax::Keyword, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Strategy {
+pub enum ConfigMergeStrategy {
     /// Use only the configured ones.
     #[default]
     Replace,
@@ -124,7 +124,7 @@ pub enum Strategy {
 
 /// A device to query.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Device {
+pub struct TargetBlock {
     #[label]
     name: String,
     /// Address of the device: `host` or `host:port`, optionally prefixed with `tcp://`.
@@ -210,14 +210,14 @@ impl Arguments {
         let Some(snmp) = self.config().ok().filter(|_| !has_files) else {
             return Vec::new();
         };
-        let snmp = Snmp::new(snmp, 1);
+        let snmp = SnmpCollector::new(snmp, 1);
         let list = self.list();
         let checked = self.devices().into_iter().filter_map(|device| {
-            let request = Request {
+            let request = ScrapeRequest {
                 device: device.address,
                 modules: modules(&device.module),
                 auth: auth(&device.auth),
-                ..Request::default()
+                ..ScrapeRequest::default()
             };
             let settings = self.settings(&device.walk_params).map(drop);
             let why = settings
@@ -238,14 +238,14 @@ impl Arguments {
     }
 
     /// Returns the devices from either `target` blocks or `targets`.
-    fn devices(&self) -> Vec<Device> {
+    fn devices(&self) -> Vec<TargetBlock> {
         if !self.target.is_empty() {
             return self.target.clone();
         }
         let devices = self.targets.iter().map(|target| {
             let of = |name: &str| target.get(name).unwrap_or_default().to_owned();
             let others = target.iter().filter(|(name, _)| !SETTINGS.contains(name));
-            Device {
+            TargetBlock {
                 name: of("name"),
                 address: match target.get("address") {
                     Some(address) => address.to_owned(),
@@ -264,13 +264,13 @@ impl Arguments {
     }
 
     /// Looks up walk settings. An empty name selects the defaults.
-    fn settings(&self, name: &str) -> Result<Settings, String> {
+    fn settings(&self, name: &str) -> Result<ScrapeSettings, String> {
         if name.is_empty() {
-            return Ok(Settings::default());
+            return Ok(ScrapeSettings::default());
         }
         let found = self.walk_param.iter().find(|it| it.name == name);
         let found = found.ok_or_else(|| format!("unknown walk_param {name:?}"))?;
-        Ok(Settings {
+        Ok(ScrapeSettings {
             // As in Alloy, 0 means unset.
             max_repetitions: found.max_repetitions.filter(|number| *number > 0),
             retries: found.retries,
@@ -280,21 +280,22 @@ impl Arguments {
     }
 
     /// Loads the configured modules and auths, and applies the merge strategy.
-    fn config(&self) -> Result<Config, String> {
-        let mut given = Config::default();
+    fn config(&self) -> Result<SnmpConfig, String> {
+        let mut given = SnmpConfig::default();
         if let Some(text) = &self.config {
-            let read = Config::parse(text.expose(), &compile);
+            let read = SnmpConfig::parse(text.expose(), &compile);
             given = read.map_err(|why| format!("config: {why}"))?;
         }
         let file = Some(&self.config_file).filter(|path| !path.is_empty());
         for path in file.into_iter().chain(&self.config_files) {
             let text = fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
-            given.merge(Config::parse(&text, &compile).map_err(|why| format!("{path}: {why}"))?);
+            given
+                .merge(SnmpConfig::parse(&text, &compile).map_err(|why| format!("{path}: {why}"))?);
         }
         match self.config_merge_strategy {
-            Strategy::Replace if !given.is_empty() => Ok(given),
+            ConfigMergeStrategy::Replace if !given.is_empty() => Ok(given),
             _ => {
-                let mut all = Config::built_in(&compile).map_err(|error| error.to_string())?;
+                let mut all = SnmpConfig::built_in(&compile).map_err(|error| error.to_string())?;
                 all.merge(given);
                 Ok(all)
             }
@@ -308,16 +309,16 @@ fn compile(source: &str) -> Result<Regex, BoxError> {
 
 /// Queries an SNMP device for each scrape.
 #[derive(Debug)]
-pub struct Network {
+pub struct SnmpSource {
     arguments: Arguments,
-    devices: Vec<Device>,
+    devices: Vec<TargetBlock>,
     id: String,
-    snmp: Snmp,
+    snmp: SnmpCollector,
 }
 
-impl Network {
+impl SnmpSource {
     /// Builds a request from the scrape's URL parameters.
-    fn request(&self, query: &Query) -> Result<Request, String> {
+    fn request(&self, query: &ScrapeQuery) -> Result<ScrapeRequest, String> {
         let parameter = |name: &str| {
             let mut values = query.all(name).filter(|value| !value.is_empty());
             match (values.next(), values.next()) {
@@ -331,7 +332,7 @@ impl Network {
         }
         let device = self.devices.iter().find(|device| device.name == target);
         let context = parameter("snmp_context")?;
-        Ok(Request {
+        Ok(ScrapeRequest {
             device: device.map_or(target, |device| device.address.clone()),
             modules: modules(&parameter("module")?),
             auth: auth(&parameter("auth")?),
@@ -360,7 +361,7 @@ fn auth(name: &str) -> String {
     name.to_owned()
 }
 
-impl MetricsSource for Network {
+impl MetricsSource for SnmpSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "snmp";
@@ -369,7 +370,7 @@ impl MetricsSource for Network {
         Ok(Self {
             devices: arguments.devices(),
             id: ctx.id().to_string(),
-            snmp: Snmp::new(arguments.config()?, arguments.concurrency),
+            snmp: SnmpCollector::new(arguments.config()?, arguments.concurrency),
             arguments,
         })
     }
@@ -396,13 +397,17 @@ impl MetricsSource for Network {
         targets.collect()
     }
 
-    async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(
+        &self,
+        query: &ScrapeQuery,
+        page: &mut Exposition,
+    ) -> Result<(), ComponentError> {
         let request = self.request(query)?;
         Ok(self.snmp.collect(&request, page).await?)
     }
 }
 
-impl Device {
+impl TargetBlock {
     /// The URL parameters that select this device in a scrape.
     fn parameters(&self) -> Vec<(String, String)> {
         let parameters = [

@@ -11,7 +11,7 @@ use std::{
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError, Health},
-    telemetry::{MetricsEndpoint, Query},
+    telemetry::{MetricsEndpoint, ScrapeQuery},
 };
 use futures::{
     FutureExt,
@@ -66,24 +66,24 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
     /// Fails only if nothing could be collected. A partial failure is reported in a metric instead.
     fn collect(
         &self,
-        query: &Query,
+        query: &ScrapeQuery,
         page: &mut Exposition,
     ) -> impl Future<Output = Result<(), ComponentError>> + Send;
 }
 
 /// The exporter component for a [`MetricsSource`].
-pub struct Exporter<S> {
+pub struct ExporterComponent<S> {
     ctx: ComponentContext,
-    shared: Arc<Collections<S>>,
+    shared: Arc<CollectionCache<S>>,
 }
 
 type CollectionFuture = BoxFuture<'static, Result<MetricsEndpoint, String>>;
 type Collection = Shared<CollectionFuture>;
 
-struct Collections<S> {
+struct CollectionCache<S> {
     source: S,
     /// Collections in progress, by query. Concurrent scrapes with the same query share the result.
-    under_way: Mutex<HashMap<Query, WeakShared<CollectionFuture>>>,
+    under_way: Mutex<HashMap<ScrapeQuery, WeakShared<CollectionFuture>>>,
     last: Mutex<Option<LastCollection>>,
 }
 
@@ -95,12 +95,12 @@ struct LastCollection {
     error: Option<String>,
 }
 
-impl<S: MetricsSource> graph::Component for Exporter<S> {
+impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
     type Arguments = S::Arguments;
     type Exports = Exports;
 
     fn build(arguments: S::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let shared = Arc::new(Collections {
+        let shared = Arc::new(CollectionCache {
             source: S::new(arguments, &ctx)?,
             under_way: Mutex::default(),
             last: Mutex::default(),
@@ -132,7 +132,8 @@ impl<S: MetricsSource> graph::Component for Exporter<S> {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (ctx, shared) = (self.ctx.clone(), self.shared.clone());
         let metrics_endpoints = self.ctx.services().metrics_endpoints();
-        let _open = metrics_endpoints.open(self.ctx.id(), move |query| shared.look(query, &ctx));
+        let _open =
+            metrics_endpoints.open(self.ctx.id(), move |query| shared.collection(query, &ctx));
         tokio::select! {
             () = stop.cancelled() => Ok(()),
             ended = self.shared.source.run(&self.ctx) => ended,
@@ -140,9 +141,9 @@ impl<S: MetricsSource> graph::Component for Exporter<S> {
     }
 }
 
-impl<S: MetricsSource> Collections<S> {
+impl<S: MetricsSource> CollectionCache<S> {
     /// Joins the collection in progress for this query, or starts one.
-    fn look(self: &Arc<Self>, query: &Query, ctx: &ComponentContext) -> Collection {
+    fn collection(self: &Arc<Self>, query: &ScrapeQuery, ctx: &ComponentContext) -> Collection {
         let under_way = self.under_way.lock();
         let mut under_way = under_way.unwrap_or_else(PoisonError::into_inner);
         // Remove collections that have finished or were cancelled.
@@ -161,7 +162,7 @@ impl<S: MetricsSource> Collections<S> {
 
     async fn collect(
         &self,
-        query: &Query,
+        query: &ScrapeQuery,
         ctx: &ComponentContext,
     ) -> Result<MetricsEndpoint, String> {
         let (at, begun) = (SystemTime::now(), Instant::now());
@@ -186,7 +187,7 @@ impl<S: MetricsSource> Collections<S> {
     }
 }
 
-impl<S> fmt::Debug for Exporter<S> {
+impl<S> fmt::Debug for ExporterComponent<S> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_tuple("Exporter")

@@ -30,7 +30,7 @@
 
 use std::time::Duration;
 
-use collectors::squid::Squid;
+use collectors::squid::SquidCollector;
 use common::{
     ArgumentError,
     blocks::http_client::{BasicAuth, HttpClientArguments},
@@ -38,7 +38,7 @@ use common::{
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::listener::has_port,
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
@@ -97,12 +97,12 @@ impl Arguments {
 
 /// Collects metrics from one Squid proxy.
 #[derive(Debug)]
-pub struct Proxy {
+pub struct SquidSource {
     address: String,
-    squid: Squid,
+    squid: SquidCollector,
 }
 
-impl MetricsSource for Proxy {
+impl MetricsSource for SquidSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "squid";
@@ -114,7 +114,7 @@ impl MetricsSource for Proxy {
         let host = url.host().unwrap_or_default().to_owned();
         Ok(Self {
             address: arguments.address,
-            squid: Squid::new(web, host),
+            squid: SquidCollector::new(web, host),
         })
     }
 
@@ -122,7 +122,7 @@ impl MetricsSource for Proxy {
         self.address.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.squid.collect(page).await;
         Ok(())
     }

@@ -27,15 +27,15 @@ mod receive;
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
-use collectors::statsd::{Mappings, Statsd, Tags};
+use collectors::statsd::{MetricMapper, StatsdAggregator, TagFormats};
 use common::{
     ArgumentError,
-    watch::{Detector, Watch},
+    watch::{ChangeDetector, PathWatcher},
 };
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::listener::has_port,
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 
@@ -154,9 +154,9 @@ impl Arguments {
         }
     }
 
-    fn mappings(&self, text: &str) -> Result<Mappings, String> {
+    fn mappings(&self, text: &str) -> Result<MetricMapper, String> {
         let path = &self.mapping_config_path;
-        Mappings::parse(text).map_err(|why| format!("invalid mapping file {path}: {why}"))
+        MetricMapper::parse(text).map_err(|why| format!("invalid mapping file {path}: {why}"))
     }
 }
 
@@ -165,21 +165,21 @@ const MAPPINGS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A StatsD server.
 #[derive(Debug)]
-pub struct Server {
+pub struct StatsdServer {
     arguments: Arguments,
     id: Arc<str>,
     /// Contents of the mapping file at startup.
     mapping_text: String,
-    statsd: Arc<Statsd>,
+    statsd: Arc<StatsdAggregator>,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for StatsdServer {
     type Arguments = Arguments;
 
     const JOB: &'static str = "statsd";
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let tags = Tags {
+        let tags = TagFormats {
             dogstatsd: arguments.parse_dogstatsd_tags,
             influxdb: arguments.parse_influxdb_tags,
             librato: arguments.parse_librato_tags,
@@ -191,7 +191,7 @@ impl MetricsSource for Server {
         Ok(Self {
             id: ctx.id().clone(),
             mapping_text,
-            statsd: Arc::new(Statsd::new(tags, mappings, remembered)),
+            statsd: Arc::new(StatsdAggregator::new(tags, mappings, remembered)),
             arguments,
         })
     }
@@ -208,20 +208,25 @@ impl MetricsSource for Server {
         }
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.statsd.collect(page);
         Ok(())
     }
 }
 
-impl Server {
+impl StatsdServer {
     /// Reloads the mapping file when it changes. An invalid file is logged once and ignored.
     async fn follow_mappings(&self) {
         let path = Path::new(&self.arguments.mapping_config_path);
         if path.as_os_str().is_empty() {
             return std::future::pending().await;
         }
-        let mut watch = Watch::new(&self.id, path, Detector::FileSystem, MAPPINGS_INTERVAL);
+        let mut watch = PathWatcher::new(
+            &self.id,
+            path,
+            ChangeDetector::FileSystem,
+            MAPPINGS_INTERVAL,
+        );
         let mut known = Ok(self.mapping_text.clone());
         loop {
             watch.changed().await;

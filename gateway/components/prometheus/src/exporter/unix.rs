@@ -23,14 +23,14 @@
 use std::{collections::BTreeSet, env, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use collectors::unix::{
-    Filter, NtpOptions, Options, Paths, PerfOptions, Supervisor, Unix, collectors,
-    default_collectors,
+    HostPaths, NameFilter, NtpOptions, PerfOptions, SupervisorClient, UnixCollector, UnixOptions,
+    collectors, default_collectors,
 };
 use common::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
     relabel,
-    telemetry::Query,
+    telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
@@ -83,72 +83,72 @@ pub struct Arguments {
     udev_data_path: String,
     /// Configures the `arp` collector.
     #[block(default)]
-    arp: Arp,
+    arp: ArpConfig,
     /// Configures the `bcache` collector.
     #[block(default)]
-    bcache: Bcache,
+    bcache: BcacheConfig,
     /// Configures the `cpu` collector.
     #[block(default)]
-    cpu: Cpu,
+    cpu: CpuConfig,
     /// Configures the `diskstats` collector.
     #[block(default)]
-    disk: Disk,
+    disk: DiskConfig,
     /// Configures the `ethtool` collector.
     #[block(default)]
-    ethtool: Ethtool,
+    ethtool: EthtoolConfig,
     /// Configures the `filesystem` collector.
     #[block(default)]
-    filesystem: Filesystem,
+    filesystem: FilesystemConfig,
     /// Configures the `hwmon` collector.
     #[block(default)]
-    hwmon: Hwmon,
+    hwmon: HwmonConfig,
     /// Configures the `ipvs` collector.
     #[block(default)]
-    ipvs: Ipvs,
+    ipvs: IpvsConfig,
     /// Configures the `netclass` collector.
     #[block(default)]
-    netclass: Netclass,
+    netclass: NetclassConfig,
     /// Configures the `netdev` collector.
     #[block(default)]
-    netdev: Netdev,
+    netdev: NetdevConfig,
     /// Configures the `netstat` collector.
     #[block(default)]
-    netstat: Netstat,
+    netstat: NetstatConfig,
     /// Configures the `ntp` collector.
     #[block(default)]
-    ntp: Ntp,
+    ntp: NtpConfig,
     /// Configures the `perf` collector.
     #[block(default)]
-    perf: Perf,
+    perf: PerfConfig,
     /// Configures the `powersupplyclass` collector.
     #[block(default)]
-    powersupply: Powersupply,
+    powersupply: PowersupplyConfig,
     /// Configures the `runit` collector.
     #[block(default)]
-    runit: Runit,
+    runit: RunitConfig,
     /// Configures the `supervisord` collector.
     #[block(default)]
-    supervisord: Supervisord,
+    supervisord: SupervisordConfig,
     /// Configures the `sysctl` collector.
     #[block(default)]
-    sysctl: Sysctl,
+    sysctl: SysctlConfig,
     /// Configures the `systemd` collector.
     #[block(default)]
-    systemd: Systemd,
+    systemd: SystemdConfig,
     /// Configures the `tapestats` collector.
     #[block(default)]
-    tapestats: Tapestats,
+    tapestats: TapestatsConfig,
     /// Configures the `textfile` collector.
     #[block(default)]
-    textfile: Textfile,
+    textfile: TextfileConfig,
     /// Configures the `vmstat` collector.
     #[block(default)]
-    vmstat: Vmstat,
+    vmstat: VmstatConfig,
 }
 
 /// Settings for ARP table metrics.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Arp {
+pub struct ArpConfig {
     /// Regular expression for devices to exclude.
     #[attr(default)]
     device_exclude: String,
@@ -162,7 +162,7 @@ pub struct Arp {
 
 /// Settings for bcache metrics.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Bcache {
+pub struct BcacheConfig {
     /// Collects priority statistics, which are expensive to read.
     #[attr(default)]
     priority_stats: bool,
@@ -170,7 +170,7 @@ pub struct Bcache {
 
 /// Settings for CPU metrics.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Cpu {
+pub struct CpuConfig {
     /// Regular expression for CPU bugs to expose. Implies `info`.
     #[attr(default)]
     bugs_include: String,
@@ -187,7 +187,7 @@ pub struct Cpu {
 
 /// Settings for disk I/O metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Disk {
+pub struct DiskConfig {
     /// Regular expression for devices to exclude.
     #[attr(default = r"^(z?ram|loop|fd|(h|s|v|xv)d[a-z]|nvme\d+n\d+p)\d+$")]
     device_exclude: String,
@@ -199,7 +199,7 @@ pub struct Disk {
 /// Settings for network card link modes, drivers and statistics. Drivers and statistics need the
 /// `ethtool` binary.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Ethtool {
+pub struct EthtoolConfig {
     /// Regular expression for devices to exclude.
     #[attr(default)]
     device_exclude: String,
@@ -213,7 +213,7 @@ pub struct Ethtool {
 
 /// Settings for file system metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Filesystem {
+pub struct FilesystemConfig {
     /// Regular expression for file system types to exclude.
     #[attr(
         default = "^(autofs|binfmt_misc|bpf|cgroup2?|configfs|debugfs|devpts|devtmpfs|fusectl|hugetlbfs|iso9660|mqueue|nsfs|overlay|proc|procfs|pstore|rpc_pipefs|securityfs|selinuxfs|squashfs|sysfs|tracefs)$"
@@ -230,7 +230,7 @@ pub struct Filesystem {
 
 /// Settings for hardware sensor metrics.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Hwmon {
+pub struct HwmonConfig {
     /// Regular expression for chips to exclude.
     #[attr(default)]
     chip_exclude: String,
@@ -241,7 +241,7 @@ pub struct Hwmon {
 
 /// Settings for IP Virtual Server metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Ipvs {
+pub struct IpvsConfig {
     /// Labels of the backend metrics. Backends with equal values for these labels are summed.
     #[attr(default = ["local_address", "local_port", "remote_address", "remote_port", "proto", "local_mark"])]
     backend_labels: Vec<String>,
@@ -249,7 +249,7 @@ pub struct Ipvs {
 
 /// Settings for network device properties.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Netclass {
+pub struct NetclassConfig {
     /// Omits the speed of devices that report a negative (unknown) value.
     #[attr(default)]
     ignore_invalid_speed_device: bool,
@@ -260,7 +260,7 @@ pub struct Netclass {
 
 /// Settings for network device counters.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Netdev {
+pub struct NetdevConfig {
     /// Exposes `node_network_address_info` for each IP address. The device filters do not apply to
     /// it.
     #[attr(default)]
@@ -275,7 +275,7 @@ pub struct Netdev {
 
 /// Settings for network protocol counters.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Netstat {
+pub struct NetstatConfig {
     /// Regular expression for fields to include.
     #[attr(
         default = "^(.*_(InErrors|InErrs)|Ip_Forwarding|Ip(6|Ext)_(InOctets|OutOctets)|Icmp6?_(InMsgs|OutMsgs)|TcpExt_(Listen.*|Syncookies.*|TCPSynRetrans|TCPTimeouts|TCPOFOQueue|TCPRcvQDrop)|Tcp_(ActiveOpens|InSegs|OutSegs|OutRsts|PassiveOpens|RetransSegs|CurrEstab)|Udp6?_(InDatagrams|OutDatagrams|NoPorts|RcvbufErrors|SndbufErrors))$"
@@ -285,7 +285,7 @@ pub struct Netstat {
 
 /// Settings for querying the host's NTP server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Ntp {
+pub struct NtpConfig {
     /// IP time to live of the request.
     #[attr(default = 1)]
     ip_ttl: i64,
@@ -309,7 +309,7 @@ pub struct Ntp {
 /// Settings for CPU performance counters. They require `CAP_PERFMON` or
 /// `kernel.perf_event_paranoid=0`.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Perf {
+pub struct PerfConfig {
     /// Cache events to count, such as `LLReadMiss` or `DataTLBWriteHit`. Defaults to all.
     #[attr(default)]
     cache_profilers: Vec<String>,
@@ -338,7 +338,7 @@ pub struct Perf {
 
 /// Settings for battery and power supply metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Powersupply {
+pub struct PowersupplyConfig {
     /// Regular expression for power supplies to exclude.
     #[attr(default = "^$")]
     ignored_supplies: String,
@@ -346,7 +346,7 @@ pub struct Powersupply {
 
 /// Settings for runit service metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Runit {
+pub struct RunitConfig {
     /// Path to the service directory.
     #[attr(default = "/etc/service")]
     service_dir: String,
@@ -354,7 +354,7 @@ pub struct Runit {
 
 /// Settings for supervisord process metrics.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Supervisord {
+pub struct SupervisordConfig {
     /// URL of the XML-RPC endpoint, over HTTP or as `unix:///run/supervisor.sock`. Defaults to the
     /// environment variable `SUPERVISORD_URL`, or else `http://localhost:9001/RPC2`.
     #[attr]
@@ -363,7 +363,7 @@ pub struct Supervisord {
 
 /// Settings for kernel parameter metrics.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Sysctl {
+pub struct SysctlConfig {
     /// Numeric parameters to expose, such as `vm.swappiness`. Name multiple values as in
     /// `fs.file-nr:total,current,max`.
     #[attr(default)]
@@ -376,7 +376,7 @@ pub struct Sysctl {
 /// Settings for systemd unit metrics. They are read over the system D-Bus: in a container, mount
 /// `/var/run/dbus/system_bus_socket` or set `DBUS_SYSTEM_BUS_ADDRESS`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Systemd {
+pub struct SystemdConfig {
     /// Collects the number of restarts of each service.
     #[attr(default)]
     enable_restarts: bool,
@@ -396,7 +396,7 @@ pub struct Systemd {
 
 /// Settings for tape device metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Tapestats {
+pub struct TapestatsConfig {
     /// Regular expression for devices to exclude.
     #[attr(default = "^$")]
     ignored_devices: String,
@@ -404,7 +404,7 @@ pub struct Tapestats {
 
 /// Settings for reading metrics from files.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Textfile {
+pub struct TextfileConfig {
     /// Comma-separated directories to read `*.prom` files from. Any part of a path can be a glob,
     /// as in `/srv/*/metrics`. If a series occurs more than once, the first occurrence is used.
     #[attr(default)]
@@ -413,7 +413,7 @@ pub struct Textfile {
 
 /// Settings for virtual memory counters.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Vmstat {
+pub struct VmstatConfig {
     /// Regular expression for fields to include.
     #[attr(default = "^(oom_kill|pgpg|pswp|pg.*fault).*")]
     fields: String,
@@ -445,15 +445,15 @@ impl EnabledCollectors<'_> {
     }
 }
 
-impl Ethtool {
+impl EthtoolConfig {
     /// Returns the device filter and the statistics filter.
-    fn filters(&self) -> Result<(Filter, Filter), ArgumentError> {
+    fn filters(&self) -> Result<(NameFilter, NameFilter), ArgumentError> {
         let devices = filter("ethtool", &self.device_exclude, &self.device_include)?;
         Ok((devices, filter("ethtool", "", &self.metrics_include)?))
     }
 }
 
-impl Ntp {
+impl NtpConfig {
     fn options(&self) -> Result<NtpOptions, ArgumentError> {
         let wrong = |why: &str| ArgumentError::new("ntp", why);
         // Public NTP servers must not be queried on every scrape.
@@ -477,7 +477,7 @@ impl Ntp {
     }
 }
 
-impl Perf {
+impl PerfConfig {
     fn options(&self) -> Result<PerfOptions, ArgumentError> {
         let Some(cpus) = PerfOptions::parse_cpus(&self.cpus) else {
             return Err(ArgumentError::new(
@@ -508,8 +508,8 @@ impl Perf {
     }
 }
 
-impl Supervisord {
-    fn supervisor(&self) -> Result<Supervisor, ArgumentError> {
+impl SupervisordConfig {
+    fn supervisor(&self) -> Result<SupervisorClient, ArgumentError> {
         let variable = env::var("SUPERVISORD_URL")
             .ok()
             .filter(|url| !url.is_empty());
@@ -517,7 +517,7 @@ impl Supervisord {
         let connect = |has_tls: bool| {
             dialer(has_tls.then(TlsConfig::default).as_ref()).map_err(ComponentError::into_boxed)
         };
-        Supervisor::new(url.unwrap_or(SUPERVISORD_URL), connect)
+        SupervisorClient::new(url.unwrap_or(SUPERVISORD_URL), connect)
             .map_err(|why| ArgumentError::new("supervisord", why))
     }
 }
@@ -562,7 +562,7 @@ impl Arguments {
 
     /// Builds the options. Adds a warning for each collector that is disabled because of an invalid
     /// block.
-    fn options(&self, warnings: &mut Vec<ArgumentWarning>) -> Result<Options, ArgumentError> {
+    fn options(&self, warnings: &mut Vec<ArgumentWarning>) -> Result<UnixOptions, ArgumentError> {
         // As in Alloy, `device_include` overrides `device_exclude`.
         let disks = if self.disk.device_include.is_empty() {
             filter("disk", &self.disk.device_exclude, "")?
@@ -592,8 +592,8 @@ impl Arguments {
         let supervisor = chosen.usable("supervisord", || self.supervisord.supervisor());
         let ethtool = chosen.usable("ethtool", || self.ethtool.filters());
         let (ethtool_devices, ethtool_metrics) = ethtool.unwrap_or_default();
-        Ok(Options {
-            paths: Paths {
+        Ok(UnixOptions {
+            paths: HostPaths {
                 proc: PathBuf::from(&self.procfs_path),
                 sys: PathBuf::from(&self.sysfs_path),
                 root: PathBuf::from(&self.rootfs_path),
@@ -695,15 +695,19 @@ fn pattern(block: &'static str, source: &str) -> Result<Option<Regex>, ArgumentE
         .map_err(|error| ArgumentError::new(block, error))
 }
 
-fn filter(block: &'static str, exclude: &str, include: &str) -> Result<Filter, ArgumentError> {
-    Ok(Filter {
+fn filter(block: &'static str, exclude: &str, include: &str) -> Result<NameFilter, ArgumentError> {
+    Ok(NameFilter {
         exclude: pattern(block, exclude)?,
         include: pattern(block, include)?,
     })
 }
 
 /// Builds a filter for a block where Alloy allows only one of exclude and include.
-fn exclusive(block: &'static str, exclude: &str, include: &str) -> Result<Filter, ArgumentError> {
+fn exclusive(
+    block: &'static str,
+    exclude: &str,
+    include: &str,
+) -> Result<NameFilter, ArgumentError> {
     if !exclude.is_empty() && !include.is_empty() {
         return Err(ArgumentError::new(
             block,
@@ -714,7 +718,7 @@ fn exclusive(block: &'static str, exclude: &str, include: &str) -> Result<Filter
 }
 
 /// Builds a filter whose regular expressions are anchored.
-fn whole(block: &'static str, exclude: &str, include: &str) -> Result<Filter, ArgumentError> {
+fn whole(block: &'static str, exclude: &str, include: &str) -> Result<NameFilter, ArgumentError> {
     let anchored = |pattern: &str| match pattern {
         "" => String::new(),
         pattern => format!("^(?:{pattern})$"),
@@ -725,7 +729,7 @@ fn whole(block: &'static str, exclude: &str, include: &str) -> Result<Filter, Ar
 /// Collects metrics of this host.
 #[derive(Debug)]
 pub struct HostSource {
-    unix: Arc<Unix>,
+    unix: Arc<UnixCollector>,
 }
 
 impl MetricsSource for HostSource {
@@ -735,11 +739,11 @@ impl MetricsSource for HostSource {
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let options = arguments.options(&mut Vec::new())?;
-        let unix = Arc::new(Unix::new(options));
+        let unix = Arc::new(UnixCollector::new(options));
         Ok(Self { unix })
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         let unix = self.unix.clone();
         // Reads from procfs and sysfs can block.
         let look = tokio::task::spawn_blocking(move || {

@@ -8,7 +8,7 @@ use common::{
     },
 };
 
-use super::http::Http;
+use super::http::HttpClientFields;
 
 /// The scrape classes conflict, or a resource names an unknown one.
 #[derive(Debug, thiserror::Error)]
@@ -76,7 +76,7 @@ impl ScrapeClass {
     }
 
     /// Fills in the HTTP client settings that the resource leaves unset.
-    pub(super) fn complete(&self, client: &mut HttpClientArguments, said: &Http) {
+    pub(super) fn complete(&self, client: &mut HttpClientArguments, said: &HttpClientFields) {
         if !said.has_tls() {
             client.tls_config.clone_from(&self.tls_config);
         }

@@ -9,13 +9,14 @@ use std::{
 };
 
 use common::kubernetes::{
-    Connection,
-    pod::Pod,
+    ApiServerConnection,
+    pod::CachedPod,
     watch::{
-        self, Cacheable, Events, Selector, StatusListener, WatchStatus, WatchedObjects, Watches,
+        self, Cacheable, StatusListener, WatchEventCounters, WatchFactory, WatchSelector,
+        WatchStatus, WatchedObjects,
     },
 };
-use discovery::kubernetes::{ClusterObjects, Role};
+use discovery::kubernetes::{ClusterObjects, DiscoveryRole};
 use k8s_openapi::{
     NamespaceResourceScope,
     api::{
@@ -27,7 +28,7 @@ use k8s_openapi::{
 use kube::Resource;
 use tokio::task::JoinSet;
 
-use super::job::Objects;
+use super::job::ObjectSelector;
 
 /// Namespace name that means all namespaces.
 const EVERYWHERE: &str = "";
@@ -39,13 +40,13 @@ const NAMESPACES_MAX: usize = 30;
 /// The API server connection and the status shared by all watches.
 #[derive(Clone)]
 pub(super) struct WatchContext {
-    pub(super) connection: Arc<Connection>,
+    pub(super) connection: Arc<ApiServerConnection>,
     pub(super) board: Arc<WatchStatus>,
 }
 
 /// The watches for one kind of object, by namespace.
 pub(super) struct WatchSet<K: Cacheable> {
-    selector: Selector,
+    selector: WatchSelector,
     places: BTreeMap<String, NamespaceWatch<K>>,
     /// Whether a cluster-wide watch was forbidden.
     is_confined: bool,
@@ -66,12 +67,12 @@ impl<K: Cacheable> NamespaceWatch<K> {
 
 impl<K: Cacheable> Default for WatchSet<K> {
     fn default() -> Self {
-        Self::new(Selector::default())
+        Self::new(WatchSelector::default())
     }
 }
 
 impl<K: Cacheable> WatchSet<K> {
-    pub(super) fn new(selector: Selector) -> Self {
+    pub(super) fn new(selector: WatchSelector) -> Self {
         Self {
             selector,
             places: BTreeMap::new(),
@@ -96,10 +97,10 @@ impl<K: Cacheable> WatchSet<K> {
     fn start(
         &self,
         watch_context: &WatchContext,
-        watch: impl FnOnce(&mut Watches<'_>) -> WatchedObjects<K>,
+        watch: impl FnOnce(&mut WatchFactory<'_>) -> WatchedObjects<K>,
     ) -> NamespaceWatch<K> {
         let mut tasks = JoinSet::new();
-        let seen = watch(&mut Watches {
+        let seen = watch(&mut WatchFactory {
             connection: &watch_context.connection,
             board: &watch_context.board,
             tasks: &mut tasks,
@@ -147,7 +148,7 @@ where
             if !self.places.contains_key(*namespace) {
                 let names = Some((*namespace).to_owned()).filter(|name| name != EVERYWHERE);
                 let names: Vec<String> = names.into_iter().collect();
-                let events = Events::default();
+                let events = WatchEventCounters::default();
                 let place = self.start(watch_context, |watches| {
                     watches.namespaced(&names, &self.selector, &events)
                 });
@@ -173,23 +174,23 @@ where
 
 /// The watches for all kinds of objects that can become targets.
 #[derive(Default)]
-pub(super) struct Cluster {
+pub(super) struct ClusterWatches {
     nodes: WatchSet<Node>,
-    pods: WatchSet<Pod>,
+    pods: WatchSet<CachedPod>,
     services: WatchSet<Service>,
     endpoints: WatchSet<Endpoints>,
     slices: WatchSet<EndpointSlice>,
     ingresses: WatchSet<Ingress>,
 }
 
-impl Cluster {
+impl ClusterWatches {
     /// Updates the watches to cover `sources`.
     pub(super) fn want<'a>(
         &mut self,
         watch_context: &WatchContext,
-        sources: impl Iterator<Item = &'a Objects> + Clone,
+        sources: impl Iterator<Item = &'a ObjectSelector> + Clone,
     ) {
-        let of = |kind: Role| -> BTreeSet<&str> {
+        let of = |kind: DiscoveryRole| -> BTreeSet<&str> {
             let sources = sources.clone();
             let needing = sources.filter(|source| source.role.needs().contains(&kind));
             let names = needing.flat_map(|source| match source.namespaces.as_slice() {
@@ -198,18 +199,19 @@ impl Cluster {
             });
             names.collect()
         };
-        self.pods.ensure_watches(watch_context, &of(Role::Pod));
+        self.pods
+            .ensure_watches(watch_context, &of(DiscoveryRole::Pod));
         self.services
-            .ensure_watches(watch_context, &of(Role::Service));
+            .ensure_watches(watch_context, &of(DiscoveryRole::Service));
         self.endpoints
-            .ensure_watches(watch_context, &of(Role::Endpoints));
+            .ensure_watches(watch_context, &of(DiscoveryRole::Endpoints));
         self.slices
-            .ensure_watches(watch_context, &of(Role::EndpointSlice));
+            .ensure_watches(watch_context, &of(DiscoveryRole::EndpointSlice));
         self.ingresses
-            .ensure_watches(watch_context, &of(Role::Ingress));
+            .ensure_watches(watch_context, &of(DiscoveryRole::Ingress));
         if sources.clone().any(|source| source.has_nodes) {
             if self.nodes.places.is_empty() {
-                let (which, events) = (Selector::default(), Events::default());
+                let (which, events) = (WatchSelector::default(), WatchEventCounters::default());
                 let nodes = self
                     .nodes
                     .start(watch_context, |watches| watches.everywhere(&which, &events));

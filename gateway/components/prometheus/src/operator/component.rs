@@ -10,9 +10,9 @@ use std::{
 use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
     kubernetes::{
-        Connection, RejectionReporter,
-        references::References,
-        watch::{Selector, WatchStatus},
+        ApiServerConnection, RejectionReporter,
+        references::ReferenceCache,
+        watch::{WatchSelector, WatchStatus},
     },
     scrape::{
         schedule::{self, Plan},
@@ -23,7 +23,7 @@ use common::{
 use engine::{
     cluster::RingKey,
     graph::{self, ComponentContext, ComponentError, Health},
-    relabel::Rules,
+    relabel::RelabelRules,
 };
 use syntax::Object;
 use tokio::{
@@ -33,14 +33,14 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    cluster::{Cluster, WatchContext, WatchSet},
-    job::Source,
-    job_cache::{JobCache, Report},
-    lists::Lists,
-    monitor::{Custom, Monitor},
-    plan::{Scrapers, find, is_same},
+    cluster::{ClusterWatches, WatchContext, WatchSet},
+    job::JobTargets,
+    job_cache::{JobCache, ResourceReport},
+    lists::DiscoveryTasks,
+    monitor::{MonitorKind, MonitorResource},
+    plan::{ScraperCache, find, is_same},
 };
-use crate::scrape::{Job, Kept};
+use crate::scrape::{JobContext, ReloadState};
 
 /// Minimum and maximum delay between target updates. The delay scales with the duration of the last
 /// update.
@@ -55,15 +55,15 @@ pub struct Exports {}
 
 /// Scrapes the targets defined by resources of kind `M`.
 #[derive(Debug)]
-pub struct Operator<M: Monitor> {
+pub struct OperatorComponent<M: MonitorKind> {
     arguments: M::Arguments,
-    selector: Selector,
+    selector: WatchSelector,
     statuses: Arc<Statuses>,
-    reports: Mutex<Vec<Report>>,
+    reports: Mutex<Vec<ResourceReport>>,
     ctx: ComponentContext,
 }
 
-impl<M: Monitor> graph::Component for Operator<M> {
+impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
     type Arguments = M::Arguments;
     type Exports = Exports;
 
@@ -73,9 +73,9 @@ impl<M: Monitor> graph::Component for Operator<M> {
         common.client.access()?;
         let label = common.selector.selector()?.to_string();
         Ok(Self {
-            selector: Selector {
+            selector: WatchSelector {
                 label,
-                ..Selector::default()
+                ..WatchSelector::default()
             },
             arguments,
             statuses: Arc::default(),
@@ -90,8 +90,8 @@ impl<M: Monitor> graph::Component for Operator<M> {
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        let resources = reports.iter().map(|report| ("crds", report.show()));
-        let targets = self.statuses.show("").into_iter();
+        let resources = reports.iter().map(|report| ("crds", report.debug_info()));
+        let targets = self.statuses.debug_info("").into_iter();
         resources
             .chain(targets.map(|(_, target)| ("targets", target)))
             .collect()
@@ -103,10 +103,10 @@ impl<M: Monitor> graph::Component for Operator<M> {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let common = M::common(&self.arguments);
-        let kept: Arc<Kept> = self.ctx.reload_state();
+        let kept: Arc<ReloadState> = self.ctx.reload_state();
         let board = Arc::new(WatchStatus::default());
-        let connection = Connection::to(&common.client.access()?).await?;
-        let mut follower = Reconciler::new(&self, &kept, WatchContext { connection, board });
+        let connection = ApiServerConnection::to(&common.client.access()?).await?;
+        let mut follower = MonitorReconciler::new(&self, &kept, WatchContext { connection, board });
         let first = tokio::select! {
             () = stop.cancelled() => return Ok(()),
             first = follower.first() => first,
@@ -114,13 +114,19 @@ impl<M: Monitor> graph::Component for Operator<M> {
         let (plans, planned) = watch::channel(first);
         let clustering = common.clustering.as_ref();
         let _letterbox = clustering.filter(|it| it.enabled).map(|_| {
-            let letterbox = Arc::new(HandoffInbox(kept.letters.clone()));
+            let handoff_inbox = Arc::new(HandoffInbox(kept.letters.clone()));
             let tier = self.ctx.services().tier();
-            tier.register_handler(self.ctx.id(), letterbox)
+            tier.register_handler(self.ctx.id(), handoff_inbox)
         });
         // This job never scrapes. It writes staleness markers and counts targets for all jobs.
         let client = HttpClient::new(&HttpClientArguments::default())?;
-        let job = Job::new(&common.scrape(), client, Rules::default(), &self.ctx, &kept);
+        let job = JobContext::new(
+            &common.scrape(),
+            client,
+            RelabelRules::default(),
+            &self.ctx,
+            &kept,
+        );
         let scraping = schedule::follow(
             Arc::new(job),
             planned,
@@ -138,32 +144,36 @@ impl<M: Monitor> graph::Component for Operator<M> {
 }
 
 /// Watches resources and the objects they select or reference, and computes the scrape plan.
-struct Reconciler<'a, M: Monitor> {
-    operator: &'a Operator<M>,
-    kept: &'a Kept,
+struct MonitorReconciler<'a, M: MonitorKind> {
+    operator: &'a OperatorComponent<M>,
+    kept: &'a ReloadState,
     watch_context: WatchContext,
-    resources: WatchSet<Custom<M>>,
-    cluster: Cluster,
-    references: References,
+    resources: WatchSet<MonitorResource<M>>,
+    cluster: ClusterWatches,
+    references: ReferenceCache,
     refusals: RejectionReporter,
-    lists: Lists,
+    lists: DiscoveryTasks,
     made: JobCache<M>,
-    scrapers: Scrapers,
+    scrapers: ScraperCache,
 }
 
-impl<'a, M: Monitor> Reconciler<'a, M> {
-    fn new(operator: &'a Operator<M>, kept: &'a Kept, watch_context: WatchContext) -> Self {
+impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
+    fn new(
+        operator: &'a OperatorComponent<M>,
+        kept: &'a ReloadState,
+        watch_context: WatchContext,
+    ) -> Self {
         Self {
             resources: WatchSet::new(operator.selector.clone()),
-            cluster: Cluster::default(),
-            references: References::new(
+            cluster: ClusterWatches::default(),
+            references: ReferenceCache::new(
                 watch_context.connection.client().clone(),
                 watch_context.board.clone(),
             ),
             refusals: RejectionReporter::new(watch_context.connection.client(), operator.ctx.id()),
-            lists: Lists::new(watch_context.board.clone()),
+            lists: DiscoveryTasks::new(watch_context.board.clone()),
             made: JobCache::default(),
-            scrapers: Scrapers::default(),
+            scrapers: ScraperCache::default(),
             operator,
             kept,
             watch_context,
@@ -172,11 +182,11 @@ impl<'a, M: Monitor> Reconciler<'a, M> {
 
     /// Returns the first plan after the initial sync. An earlier plan would mark live series as
     /// stale.
-    async fn first(&mut self) -> Plan<Job> {
+    async fn first(&mut self) -> Plan<JobContext> {
         let limit = M::common(&self.operator.arguments).informer_sync_timeout;
         let deadline = Instant::now() + limit;
         loop {
-            self.look();
+            self.reconcile_once();
             if self.is_settled() || Instant::now() >= deadline {
                 return self.plan();
             }
@@ -191,13 +201,13 @@ impl<'a, M: Monitor> Reconciler<'a, M> {
     }
 
     /// Publishes a new plan after each change.
-    async fn follow(&mut self, plans: watch::Sender<Plan<Job>>) {
+    async fn follow(&mut self, plans: watch::Sender<Plan<JobContext>>) {
         let mut pause = PAUSES.0;
         loop {
             sleep(pause).await;
             self.watch_context.board.changed().await;
             let began = Instant::now();
-            self.look();
+            self.reconcile_once();
             let plan = self.plan();
             plans.send_if_modified(|last| {
                 let has_changed = !is_same(last, &plan);
@@ -211,7 +221,7 @@ impl<'a, M: Monitor> Reconciler<'a, M> {
     }
 
     /// Rebuilds jobs from the resources, and updates the watches they need.
-    fn look(&mut self) {
+    fn reconcile_once(&mut self) {
         let arguments = &self.operator.arguments;
         let namespaces = &M::common(arguments).namespaces;
         let namespaces: BTreeSet<&str> = match namespaces.as_slice() {
@@ -223,12 +233,12 @@ impl<'a, M: Monitor> Reconciler<'a, M> {
         self.made.update(&resources, arguments, &self.references);
         let sources = self.made.jobs().map(|job| &job.source);
         let objects = sources.clone().filter_map(|source| match source {
-            Source::Objects(objects) => Some(objects),
+            JobTargets::Objects(objects) => Some(objects),
             _ => None,
         });
         self.cluster.want(&self.watch_context, objects);
         let lists = sources.filter_map(|source| match source {
-            Source::List(list) => Some(&**list),
+            JobTargets::List(list) => Some(&**list),
             _ => None,
         });
         self.lists.want(&lists.collect::<Vec<_>>());
@@ -242,7 +252,7 @@ impl<'a, M: Monitor> Reconciler<'a, M> {
     }
 
     /// Computes the targets to scrape from the current state.
-    fn plan(&mut self) -> Plan<Job> {
+    fn plan(&mut self) -> Plan<JobContext> {
         let mut world = self.cluster.world();
         let jobs = self.made.jobs().map(|job| {
             let found = find(&mut world, job, &self.lists);
@@ -251,7 +261,7 @@ impl<'a, M: Monitor> Reconciler<'a, M> {
         let ctx = &self.operator.ctx;
         let (plan, mut faults) = self.scrapers.plan(jobs, ctx, self.kept);
         for job in self.made.jobs() {
-            if let Source::List(list) = &job.source
+            if let JobTargets::List(list) = &job.source
                 && let Some(problem) = self.lists.last(list).problem
             {
                 faults.insert(job.name.clone(), problem);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use common::{
     blocks::http_client::{Authorization, BasicAuth, HttpClientArguments, OAuth2, TlsConfig},
-    kubernetes::references::{AnyKey, Key, Reader},
+    kubernetes::references::{AnyKey, KeySelector, ReferenceResolver},
 };
 use engine::graph::ComponentError;
 use serde::Deserialize;
@@ -13,11 +13,11 @@ use syntax::Secret;
 /// HTTP settings of an endpoint, a prober or a service discovery configuration.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Http {
+pub(super) struct HttpClientFields {
     authorization: Option<AuthorizationFields>,
     basic_auth: Option<BasicAuthFields>,
     bearer_token_file: String,
-    bearer_token_secret: Option<Key>,
+    bearer_token_secret: Option<KeySelector>,
     oauth2: Option<OAuth2Fields>,
     tls_config: Option<TlsFields>,
     follow_redirects: Option<bool>,
@@ -33,7 +33,7 @@ struct ProxyFields {
     proxy_url: Option<String>,
     no_proxy: Option<String>,
     proxy_from_environment: Option<bool>,
-    proxy_connect_header: BTreeMap<String, Vec<Key>>,
+    proxy_connect_header: BTreeMap<String, Vec<KeySelector>>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -41,21 +41,21 @@ struct ProxyFields {
 struct AuthorizationFields {
     #[serde(rename = "type")]
     kind: String,
-    credentials: Option<Key>,
+    credentials: Option<KeySelector>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct BasicAuthFields {
-    username: Key,
-    password: Key,
+    username: KeySelector,
+    password: KeySelector,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct OAuth2Fields {
     client_id: AnyKey,
-    client_secret: Key,
+    client_secret: KeySelector,
     token_url: String,
     scopes: Vec<String>,
     endpoint_params: BTreeMap<String, String>,
@@ -69,7 +69,7 @@ struct OAuth2Fields {
 struct TlsFields {
     ca: AnyKey,
     cert: AnyKey,
-    key_secret: Option<Key>,
+    key_secret: Option<KeySelector>,
     ca_file: String,
     cert_file: String,
     key_file: String,
@@ -77,7 +77,7 @@ struct TlsFields {
     insecure_skip_verify: Option<bool>,
 }
 
-impl Http {
+impl HttpClientFields {
     /// Builds the client arguments. `files` allows references to local files, which the author of a
     /// resource may not be entitled to read.
     ///
@@ -85,7 +85,7 @@ impl Http {
     /// Fails on conflicting settings, a disallowed file, or a missing Secret or ConfigMap.
     pub(super) fn client(
         &self,
-        reader: &Reader<'_>,
+        reader: &ReferenceResolver<'_>,
         files: bool,
     ) -> Result<HttpClientArguments, ComponentError> {
         if let Some((field, instead)) = self.file().filter(|_| !files) {
@@ -101,7 +101,7 @@ impl Http {
         let basic_auth = self.basic_auth.as_ref();
         let oauth2 = self.oauth2.as_ref();
         let tls = self.tls_config.as_ref();
-        let Proxy {
+        let ProxySettings {
             url,
             no_proxy,
             from_environment,
@@ -162,7 +162,7 @@ impl Http {
     }
 }
 
-struct Proxy {
+struct ProxySettings {
     url: String,
     no_proxy: String,
     from_environment: bool,
@@ -170,12 +170,12 @@ struct Proxy {
 }
 
 impl ProxyFields {
-    fn read(&self, reader: &Reader<'_>) -> Result<Proxy, ComponentError> {
+    fn read(&self, reader: &ReferenceResolver<'_>) -> Result<ProxySettings, ComponentError> {
         let headers = self.proxy_connect_header.iter().map(|(name, keys)| {
             let values = keys.iter().map(|key| reader.secret(key));
             Ok((name.clone(), values.collect::<Result<_, _>>()?))
         });
-        Ok(Proxy {
+        Ok(ProxySettings {
             url: self.proxy_url.clone().unwrap_or_default(),
             no_proxy: self.no_proxy.clone().unwrap_or_default(),
             from_environment: self.proxy_from_environment.unwrap_or_default(),
@@ -185,7 +185,7 @@ impl ProxyFields {
 }
 
 impl AuthorizationFields {
-    fn read(&self, reader: &Reader<'_>) -> Result<Authorization, ComponentError> {
+    fn read(&self, reader: &ReferenceResolver<'_>) -> Result<Authorization, ComponentError> {
         let credentials = self.credentials.as_ref().map(|key| reader.secret(key));
         Ok(Authorization {
             credentials: credentials.transpose()?,
@@ -199,7 +199,7 @@ impl AuthorizationFields {
 }
 
 impl BasicAuthFields {
-    fn read(&self, reader: &Reader<'_>) -> Result<BasicAuth, ComponentError> {
+    fn read(&self, reader: &ReferenceResolver<'_>) -> Result<BasicAuth, ComponentError> {
         Ok(BasicAuth {
             username: reader.secret(&self.username)?.expose().to_owned(),
             password: Some(reader.secret(&self.password)?),
@@ -209,7 +209,7 @@ impl BasicAuthFields {
 }
 
 impl OAuth2Fields {
-    fn read(&self, reader: &Reader<'_>) -> Result<OAuth2, ComponentError> {
+    fn read(&self, reader: &ReferenceResolver<'_>) -> Result<OAuth2, ComponentError> {
         let id = reader.any(&self.client_id)?;
         let id = id.ok_or("oauth2.clientId names neither a secret nor a config map")?;
         let tls = self.tls_config.as_ref().map(|tls| tls.read(reader));
@@ -231,7 +231,7 @@ impl OAuth2Fields {
 }
 
 impl TlsFields {
-    fn read(&self, reader: &Reader<'_>) -> Result<TlsConfig, ComponentError> {
+    fn read(&self, reader: &ReferenceResolver<'_>) -> Result<TlsConfig, ComponentError> {
         let text = |key: &AnyKey| {
             let text = reader.any(key)?;
             Ok::<_, ComponentError>(text.map_or_else(String::new, |text| text.expose().to_owned()))

@@ -4,23 +4,23 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use common::{
     duration,
-    kubernetes::{Relabeling, references::Reader},
+    kubernetes::{RelabelConfig, references::ReferenceResolver},
 };
-use discovery::kubernetes::Role;
-use engine::{discovery::Target, graph::ComponentError, relabel::Rules};
+use discovery::kubernetes::DiscoveryRole;
+use engine::{discovery::Target, graph::ComponentError, relabel::RelabelRules};
 use serde::Deserialize;
 use syntax::{FromValue, Value};
 
 use super::{
     arguments::Arguments,
     classes::{self, ScrapeClass},
-    http::Http,
-    lists::List,
-    monitor::Monitor,
+    http::HttpClientFields,
+    lists::DiscoveryConfig,
+    monitor::MonitorKind,
     rules::RuleList,
-    selection::Selection,
+    selection::LabelSelection,
 };
-use crate::scrape::{self, Protocol};
+use crate::scrape::{self, ScrapeProtocol};
 
 /// A set of targets with common discovery and scrape settings.
 #[derive(Clone, Debug, PartialEq)]
@@ -28,11 +28,11 @@ pub struct ScrapeJob {
     pub(super) name: Arc<str>,
     /// Scrape settings. Their `targets` list is empty.
     pub(super) scrape: scrape::Arguments,
-    pub(super) source: Source,
+    pub(super) source: JobTargets,
     /// Relabel rules for discovered targets.
-    pub(super) rules: Rules,
+    pub(super) rules: RelabelRules,
     /// Relabel rules for scraped series.
-    pub(super) series_rules: Rules,
+    pub(super) series_rules: RelabelRules,
 }
 
 impl ScrapeJob {
@@ -44,22 +44,22 @@ impl ScrapeJob {
 
 /// Where a job's targets come from.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Source {
-    Objects(Objects),
+pub(super) enum JobTargets {
+    Objects(ObjectSelector),
     /// Targets listed in the resource.
     Static(Vec<Target>),
     /// Targets from a service discovery mechanism.
-    List(Box<List>),
+    List(Box<DiscoveryConfig>),
 }
 
 /// Selects Kubernetes objects as targets.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Objects {
-    pub(super) role: Role,
+pub(super) struct ObjectSelector {
+    pub(super) role: DiscoveryRole,
     /// Namespaces to search. Empty means all.
     pub(super) namespaces: Vec<String>,
     /// Prefilter on object labels. The relabel rules make the final decision.
-    pub(super) selection: Selection,
+    pub(super) selection: LabelSelection,
     /// Whether to attach node metadata.
     pub(super) has_nodes: bool,
 }
@@ -92,7 +92,7 @@ pub(super) struct AttachMetadata {
 /// Scrape limits and protocols, common to all resource kinds.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Limits {
+pub(super) struct ScrapeLimits {
     body_size_limit: Option<String>,
     label_limit: Option<u64>,
     label_name_length_limit: Option<u64>,
@@ -105,7 +105,7 @@ pub(super) struct Limits {
 /// Scrape settings of an endpoint.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Exchange {
+pub(super) struct EndpointSettings {
     #[serde(alias = "scrapeInterval")]
     interval: Option<String>,
     scrape_timeout: Option<String>,
@@ -117,10 +117,10 @@ pub(super) struct Exchange {
     honor_timestamps: Option<bool>,
     enable_compression: Option<bool>,
     #[serde(flatten)]
-    http: Http,
+    http: HttpClientFields,
 }
 
-impl Exchange {
+impl EndpointSettings {
     /// Whether a metrics path is set.
     pub(super) fn has_path(&self) -> bool {
         self.path.as_ref().is_some_and(|path| !path.is_empty())
@@ -143,7 +143,7 @@ pub struct JobBuilder<'a> {
     pub(super) arguments: &'a Arguments,
     pub(super) namespace: &'a str,
     pub(super) name: &'a str,
-    pub(super) reader: Reader<'a>,
+    pub(super) reader: ReferenceResolver<'a>,
     /// Whether the resource may refer to local files.
     pub(super) files: bool,
     class: Option<&'a ScrapeClass>,
@@ -151,10 +151,10 @@ pub struct JobBuilder<'a> {
 
 impl<'a> JobBuilder<'a> {
     /// Creates the context for the resource with this namespace and name.
-    pub(super) fn new<M: Monitor>(
+    pub(super) fn new<M: MonitorKind>(
         arguments: &'a M::Arguments,
         (namespace, name): (&'a str, &'a str),
-        reader: Reader<'a>,
+        reader: ReferenceResolver<'a>,
     ) -> Self {
         Self {
             arguments: M::common(arguments),
@@ -167,7 +167,7 @@ impl<'a> JobBuilder<'a> {
     }
 
     /// Returns the resource's valid jobs, and an error message for each invalid one.
-    pub(super) fn jobs<M: Monitor>(
+    pub(super) fn jobs<M: MonitorKind>(
         &mut self,
         arguments: &M::Arguments,
         spec: &serde_json::Value,
@@ -184,14 +184,14 @@ impl<'a> JobBuilder<'a> {
         &self,
         rules: &mut RuleList,
         field: &str,
-        own: &[Relabeling],
+        own: &[RelabelConfig],
     ) -> Result<(), String> {
         rules.add_blocks(self.class.map_or(&[][..], |class| &class.rules))?;
         rules.extend(field, own)
     }
 
     /// Returns the series rules of the resource, followed by those of its scrape class.
-    pub(super) fn series_rules(&self, own: &[Relabeling]) -> Result<Rules, String> {
+    pub(super) fn series_rules(&self, own: &[RelabelConfig]) -> Result<RelabelRules, String> {
         let mut rules = RuleList::default();
         rules.extend("metricRelabelings", own)?;
         rules.add_blocks(self.class.map_or(&[][..], |class| &class.series_rules))?;
@@ -226,8 +226,8 @@ impl<'a> JobBuilder<'a> {
     /// Fails if a setting is invalid.
     pub(super) fn scrape(
         &self,
-        exchange: &Exchange,
-        limits: &Limits,
+        exchange: &EndpointSettings,
+        limits: &ScrapeLimits,
     ) -> Result<scrape::Arguments, ComponentError> {
         let mut scrape = self.arguments.scrape();
         let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
@@ -262,7 +262,7 @@ impl<'a> JobBuilder<'a> {
     }
 }
 
-impl Limits {
+impl ScrapeLimits {
     fn put(&self, scrape: &mut scrape::Arguments) -> Result<(), String> {
         if let Some(limit) = self.sample_limit.filter(|limit| *limit > 0) {
             scrape.sample_limit = limit;
@@ -277,12 +277,13 @@ impl Limits {
         }
         if let Some(names) = &self.scrape_protocols {
             let protocols = names.iter().map(|name| {
-                let protocol = Protocol::from_value(&Value::from(name.as_str()));
+                let protocol = ScrapeProtocol::from_value(&Value::from(name.as_str()));
                 protocol.map_err(|why| format!("scrapeProtocols has {name:?}, which {why}"))
             });
             scrape.scrape_protocols = protocols.collect::<Result<_, _>>()?;
             // Native histograms need protobuf, and the resource's list takes precedence.
-            scrape.scrape_native_histograms &= scrape.scrape_protocols.contains(&Protocol::Proto);
+            scrape.scrape_native_histograms &=
+                scrape.scrape_protocols.contains(&ScrapeProtocol::Proto);
         }
         Ok(())
     }

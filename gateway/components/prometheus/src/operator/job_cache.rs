@@ -9,9 +9,9 @@ use std::{
 
 use common::{
     kubernetes::{
-        Refusal,
+        RejectedResource,
         labels::{name, namespace},
-        references::{Known, Reader, Reference, References},
+        references::{Known, ObjectReference, ReferenceCache, ReferenceResolver},
         watch::Objects,
     },
     scrape::status::moment,
@@ -20,7 +20,7 @@ use syntax::{Object, Value};
 
 use super::{
     job::{JobBuilder, ScrapeJob},
-    monitor::{Custom, Monitor},
+    monitor::{MonitorKind, MonitorResource},
     plan::JobErrors,
 };
 
@@ -31,15 +31,15 @@ const ACTION: &str = "SelectingConfigurationResources";
 pub(super) struct JobCache<M>(BTreeMap<String, CachedResource<M>>);
 
 struct CachedResource<M> {
-    resource: Arc<Custom<M>>,
-    read: Vec<(Reference, Known)>,
+    resource: Arc<MonitorResource<M>>,
+    read: Vec<(ObjectReference, Known)>,
     jobs: Vec<Arc<ScrapeJob>>,
-    report: Report,
+    report: ResourceReport,
 }
 
 /// The status of a resource, for logs, health and debug information.
 #[derive(Clone, Debug)]
-pub(super) struct Report {
+pub(super) struct ResourceReport {
     namespace: String,
     name: String,
     at: SystemTime,
@@ -55,23 +55,24 @@ impl<M> Default for JobCache<M> {
     }
 }
 
-impl<M: Monitor> JobCache<M> {
+impl<M: MonitorKind> JobCache<M> {
     /// Updates the cache to match `resources`.
     pub(super) fn update(
         &mut self,
-        resources: &Objects<Custom<M>>,
+        resources: &Objects<MonitorResource<M>>,
         arguments: &M::Arguments,
-        references: &References,
+        references: &ReferenceCache,
     ) {
         self.0.retain(|place, _| resources.contains_key(place));
         for (place, resource) in resources {
             let last = self.0.get(place);
-            let is_same =
-                |(reference, known): &(Reference, Known)| match (references.find(reference), known)
-                {
-                    (Some(now), Some(then)) => Arc::ptr_eq(&now, then),
-                    (now, then) => now.is_none() && then.is_none(),
-                };
+            let is_same = |(reference, known): &(ObjectReference, Known)| match (
+                references.find(reference),
+                known,
+            ) {
+                (Some(now), Some(then)) => Arc::ptr_eq(&now, then),
+                (now, then) => now.is_none() && then.is_none(),
+            };
             let is_fresh = |last: &&CachedResource<M>| {
                 Arc::ptr_eq(&last.resource, resource) && last.read.iter().all(is_same)
             };
@@ -90,7 +91,7 @@ impl<M: Monitor> JobCache<M> {
             self.0.insert(place.clone(), made);
         }
         let read = self.0.values().flat_map(|one| &one.read);
-        let read: HashSet<&Reference> = read.map(|(reference, _)| reference).collect();
+        let read: HashSet<&ObjectReference> = read.map(|(reference, _)| reference).collect();
         references.retain(|reference| read.contains(reference));
     }
 
@@ -105,7 +106,7 @@ impl<M: Monitor> JobCache<M> {
     }
 
     /// Returns the status of each resource, including the errors of its jobs.
-    pub(super) fn reports(&self, faults: &JobErrors) -> Vec<Report> {
+    pub(super) fn reports(&self, faults: &JobErrors) -> Vec<ResourceReport> {
         let report = |one: &CachedResource<M>| {
             let mut report = one.report.clone();
             let faults = one.jobs.iter().filter_map(|job| faults.get(&job.name));
@@ -117,10 +118,15 @@ impl<M: Monitor> JobCache<M> {
 
     /// Returns a rejection for each resource with errors. `reports` is the result of
     /// [`Self::reports`].
-    pub(super) fn refusals(&self, reports: &[Report]) -> impl Iterator<Item = Refusal> {
+    pub(super) fn refusals(
+        &self,
+        reports: &[ResourceReport],
+    ) -> impl Iterator<Item = RejectedResource> {
         let all = self.0.values().zip(reports);
         let wrong = all.filter(|(_, report)| !report.problems.is_empty() && !report.is_early);
-        wrong.map(|(one, report)| Refusal::new(&*one.resource, ACTION, &report.problems.join("; ")))
+        wrong.map(|(one, report)| {
+            RejectedResource::new(&*one.resource, ACTION, &report.problems.join("; "))
+        })
     }
 }
 
@@ -131,21 +137,21 @@ impl<M> CachedResource<M> {
     }
 }
 
-fn make<M: Monitor>(
-    resource: &Arc<Custom<M>>,
+fn make<M: MonitorKind>(
+    resource: &Arc<MonitorResource<M>>,
     arguments: &M::Arguments,
-    find: &dyn Fn(&Reference) -> Known,
+    find: &dyn Fn(&ObjectReference) -> Known,
 ) -> CachedResource<M> {
     let metadata = kube::Resource::meta(&**resource);
     let place = (namespace(metadata), name(metadata));
-    let mut builder = JobBuilder::new::<M>(arguments, place, Reader::new(place.0, find));
+    let mut builder = JobBuilder::new::<M>(arguments, place, ReferenceResolver::new(place.0, find));
     let (jobs, problems) = builder.jobs::<M>(arguments, &resource.spec);
     let (namespace, name) = (builder.namespace.to_owned(), builder.name.to_owned());
     let read = builder.reader.into_read();
     CachedResource {
         resource: resource.clone(),
         jobs: jobs.into_iter().map(Arc::new).collect(),
-        report: Report {
+        report: ResourceReport {
             namespace,
             name,
             at: SystemTime::now(),
@@ -156,7 +162,7 @@ fn make<M: Monitor>(
     }
 }
 
-impl Report {
+impl ResourceReport {
     /// Logs the errors that are not in `before`.
     pub(super) fn log(&self, before: &[Self], kind: &str, component: &str) {
         if self.problems.is_empty() || self.is_early {
@@ -185,7 +191,7 @@ impl Report {
     }
 
     /// Builds a `crds` block of debug information, as in Alloy.
-    pub(super) fn show(&self) -> Object {
+    pub(super) fn debug_info(&self) -> Object {
         let mut shown = Object::default();
         shown.insert("namespace", Value::from(&*self.namespace));
         shown.insert("name", Value::from(&*self.name));

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use common::kubernetes::watch::{Events, WatchStatus};
+use common::kubernetes::watch::{WatchEventCounters, WatchStatus};
 use discovery::{TargetSink, TargetSource, consul, dns, ec2, file, http, kubernetes, lightsail};
 use engine::discovery::Target;
 use prometheus_client::metrics::counter::Counter;
@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 /// A service discovery configuration.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum List {
+pub(super) enum DiscoveryConfig {
     /// `httpSDConfigs`.
     Http(http::Arguments),
     /// `fileSDConfigs`.
@@ -29,13 +29,13 @@ pub(super) enum List {
 }
 
 /// The running discovery tasks.
-pub(super) struct Lists {
+pub(super) struct DiscoveryTasks {
     board: Arc<WatchStatus>,
     followed: Vec<RunningDiscovery>,
 }
 
 struct RunningDiscovery {
-    list: List,
+    list: DiscoveryConfig,
     last: Arc<Mutex<DiscoveryResult>>,
     /// Aborted on drop.
     _task: JoinSet<()>,
@@ -48,14 +48,14 @@ pub(super) struct DiscoveryResult {
     pub(super) problem: Option<String>,
 }
 
-impl Lists {
+impl DiscoveryTasks {
     pub(super) fn new(board: Arc<WatchStatus>) -> Self {
         let followed = Vec::new();
         Self { board, followed }
     }
 
     /// Starts and stops discovery tasks to match `wanted`.
-    pub(super) fn want(&mut self, wanted: &[&List]) {
+    pub(super) fn want(&mut self, wanted: &[&DiscoveryConfig]) {
         self.followed
             .retain(|followed| wanted.contains(&&followed.list));
         for list in wanted {
@@ -86,13 +86,13 @@ impl Lists {
     }
 
     /// The latest result for `list`.
-    pub(super) fn last(&self, list: &List) -> DiscoveryResult {
+    pub(super) fn last(&self, list: &DiscoveryConfig) -> DiscoveryResult {
         self.find(list)
             .map(RunningDiscovery::last)
             .unwrap_or_default()
     }
 
-    fn find(&self, list: &List) -> Option<&RunningDiscovery> {
+    fn find(&self, list: &DiscoveryConfig) -> Option<&RunningDiscovery> {
         let mut followed = self.followed.iter();
         followed.find(|followed| followed.list == *list)
     }
@@ -123,7 +123,7 @@ impl DiscoverySink {
 }
 
 impl TargetSink for DiscoverySink {
-    fn take(&self, mut targets: Vec<Target>, problem: Option<String>) {
+    fn update(&self, mut targets: Vec<Target>, problem: Option<String>) {
         targets.sort();
         self.set(Some(targets), problem);
     }
@@ -133,41 +133,51 @@ impl TargetSink for DiscoverySink {
     }
 }
 
-async fn follow(list: List, said: DiscoverySink) {
+async fn follow(list: DiscoveryConfig, said: DiscoverySink) {
     let ended = match list {
-        List::Http(arguments) => ask::<http::Http>(arguments, &said).await,
-        List::Consul(arguments) => ask::<consul::Consul>(arguments, &said).await,
-        List::Ec2(arguments) => ask::<ec2::Ec2>(arguments, &said).await,
-        List::Lightsail(arguments) => ask::<lightsail::Lightsail>(arguments, &said).await,
-        List::Names(arguments) => {
-            let search = dns::Search::new(arguments, dns::Meters::default());
+        DiscoveryConfig::Http(arguments) => {
+            run_discovery::<http::HttpDiscovery>(arguments, &said).await
+        }
+        DiscoveryConfig::Consul(arguments) => {
+            run_discovery::<consul::ConsulDiscovery>(arguments, &said).await
+        }
+        DiscoveryConfig::Ec2(arguments) => {
+            run_discovery::<ec2::Ec2Discovery>(arguments, &said).await
+        }
+        DiscoveryConfig::Lightsail(arguments) => {
+            run_discovery::<lightsail::LightsailDiscovery>(arguments, &said).await
+        }
+        DiscoveryConfig::Names(arguments) => {
+            let search = dns::DnsDiscovery::new(arguments, dns::DnsLookupMetrics::default());
             search.follow(&said, CancellationToken::new()).await;
             return;
         }
-        List::Files(arguments) => {
-            let search = file::Search::new(arguments, "".into(), Counter::default());
+        DiscoveryConfig::Files(arguments) => {
+            let search = file::FileDiscovery::new(arguments, "".into(), Counter::default());
             match search.map(Arc::new) {
                 Ok(search) => match search.follow(&said).await {},
                 Err(why) => why,
             }
         }
-        List::Cluster(arguments) => match kubernetes::Search::new(arguments) {
-            Ok(search) => {
-                let meters = kubernetes::Meters {
-                    failures: Counter::default(),
-                    events: &|_| Events::default(),
-                };
-                search.follow(&said, meters).await
+        DiscoveryConfig::Cluster(arguments) => {
+            match kubernetes::KubernetesDiscovery::new(arguments) {
+                Ok(search) => {
+                    let meters = kubernetes::WatchMetrics {
+                        failures: Counter::default(),
+                        events: &|_| WatchEventCounters::default(),
+                    };
+                    search.follow(&said, meters).await
+                }
+                Err(error) => error.to_string(),
             }
-            Err(error) => error.to_string(),
-        },
+        }
     };
     said.failed(ended);
 }
 
 /// Polls a discovery source indefinitely. Returns only if the source cannot be created, with the
 /// reason.
-async fn ask<S: TargetSource>(arguments: S::Arguments, said: &DiscoverySink) -> String {
+async fn run_discovery<S: TargetSource>(arguments: S::Arguments, said: &DiscoverySink) -> String {
     let source = match S::new(arguments) {
         Ok(source) => source,
         Err(error) => return error.to_string(),
@@ -176,8 +186,8 @@ async fn ask<S: TargetSource>(arguments: S::Arguments, said: &DiscoverySink) -> 
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         timer.tick().await;
-        match source.ask().await {
-            Ok(targets) => said.take(targets, None),
+        match source.list_targets().await {
+            Ok(targets) => said.update(targets, None),
             Err(error) => said.set(None, Some(error.to_string())),
         }
     }

@@ -14,7 +14,7 @@ use super::{
 };
 
 /// A kind of resource that defines scrape jobs.
-pub trait Monitor: Clone + fmt::Debug + Send + Sync + 'static {
+pub trait MonitorKind: Clone + fmt::Debug + Send + Sync + 'static {
     /// The component's arguments.
     type Arguments: syntax::Arguments + Clone + fmt::Debug + PartialEq + Send + Sync + 'static;
 
@@ -45,7 +45,7 @@ pub trait Monitor: Clone + fmt::Debug + Send + Sync + 'static {
 /// whole list.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(bound = "")]
-pub(super) struct Custom<M> {
+pub(super) struct MonitorResource<M> {
     metadata: ObjectMeta,
     #[serde(default)]
     pub(super) spec: serde_json::Value,
@@ -53,7 +53,7 @@ pub(super) struct Custom<M> {
     kind: PhantomData<M>,
 }
 
-impl<M: Monitor> Resource for Custom<M> {
+impl<M: MonitorKind> Resource for MonitorResource<M> {
     type DynamicType = ();
     type Scope = NamespaceResourceScope;
 
@@ -85,12 +85,12 @@ impl<M: Monitor> Resource for Custom<M> {
 /// A container port, by name or number.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
-pub(super) enum Port {
+pub(super) enum PortReference {
     Number(i32),
     Name(String),
 }
 
-impl fmt::Display for Port {
+impl fmt::Display for PortReference {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Number(number) => number.fmt(formatter),

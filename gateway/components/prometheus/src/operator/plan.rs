@@ -14,15 +14,15 @@ use discovery::kubernetes::ClusterObjects;
 use engine::{
     discovery::Target,
     graph::{ComponentContext, ComponentError},
-    relabel::Scratch,
+    relabel::RelabelScratch,
 };
 use protos::prometheus::LabelSet;
 
 use super::{
-    job::{Objects, ScrapeJob, Source},
-    lists::Lists,
+    job::{JobTargets, ObjectSelector, ScrapeJob},
+    lists::DiscoveryTasks,
 };
-use crate::scrape::{Job, Kept, resolve_one};
+use crate::scrape::{JobContext, ReloadState, resolve_one};
 
 /// Substrings that identify meta labels made from Kubernetes labels and annotations.
 const MARKS: [&str; 4] = [
@@ -37,7 +37,7 @@ fn is_meta(name: &str) -> bool {
 }
 
 /// Whether two plans have the same targets and scrapers.
-pub(super) fn is_same(last: &Plan<Job>, next: &Plan<Job>) -> bool {
+pub(super) fn is_same(last: &Plan<JobContext>, next: &Plan<JobContext>) -> bool {
     let mut pairs = last.iter().zip(next);
     last.len() == next.len()
         && pairs.all(|(last, next)| last.0 == next.0 && Arc::ptr_eq(&last.1, &next.1))
@@ -45,7 +45,7 @@ pub(super) fn is_same(last: &Plan<Job>, next: &Plan<Job>) -> bool {
 
 /// The scraper of each job, reused while the job is unchanged.
 #[derive(Default)]
-pub(super) struct Scrapers {
+pub(super) struct ScraperCache {
     known: HashMap<Arc<str>, CachedScraper>,
     /// Clients are shared between jobs, because each has its own CA store and connection pool.
     clients: Vec<(HttpClientArguments, HttpClient)>,
@@ -54,32 +54,36 @@ pub(super) struct Scrapers {
 struct CachedScraper {
     job: Arc<ScrapeJob>,
     is_over: bool,
-    work: Arc<Job>,
+    work: Arc<JobContext>,
 }
 
 /// Error messages by job name.
 pub(super) type JobErrors = BTreeMap<Arc<str>, String>;
 
 /// Returns a job's targets before relabeling.
-pub(super) fn find(world: &mut ClusterObjects, job: &ScrapeJob, lists: &Lists) -> Vec<Target> {
+pub(super) fn find(
+    world: &mut ClusterObjects,
+    job: &ScrapeJob,
+    lists: &DiscoveryTasks,
+) -> Vec<Target> {
     match &job.source {
-        Source::Static(targets) => targets.clone(),
-        Source::List(list) => lists.last(list).targets.unwrap_or_default(),
-        Source::Objects(objects) => {
+        JobTargets::Static(targets) => targets.clone(),
+        JobTargets::List(list) => lists.last(list).targets.unwrap_or_default(),
+        JobTargets::Objects(objects) => {
             // Attach node metadata only to jobs that request it.
             let hidden = if objects.has_nodes {
                 None
             } else {
                 world.nodes.take()
             };
-            let found = look(world, objects);
+            let found = select_targets(world, objects);
             world.nodes = hidden.or(world.nodes.take());
             found
         }
     }
 }
 
-fn look(world: &ClusterObjects, objects: &Objects) -> Vec<Target> {
+fn select_targets(world: &ClusterObjects, objects: &ObjectSelector) -> Vec<Target> {
     let names = &objects.namespaces;
     objects.role.chosen(world, &|namespace, labels| {
         let is_there = names.is_empty() || names.iter().any(|name| name == namespace);
@@ -91,7 +95,7 @@ fn look(world: &ClusterObjects, objects: &Objects) -> Vec<Target> {
 pub(super) fn resolve(
     job: &ScrapeJob,
     target: &Target,
-    (set, scratch): (&mut LabelSet, &mut Scratch),
+    (set, scratch): (&mut LabelSet, &mut RelabelScratch),
 ) -> Option<Result<Resolved, ComponentError>> {
     target.fill(set);
     let scrape = &job.scrape;
@@ -131,16 +135,16 @@ pub(super) fn resolve(
     }))
 }
 
-impl Scrapers {
+impl ScraperCache {
     /// Builds the plan from jobs and their discovered targets, and collects the errors of each job.
     pub(super) fn plan(
         &mut self,
         jobs: impl Iterator<Item = (Arc<ScrapeJob>, Vec<Target>)>,
         ctx: &ComponentContext,
-        kept: &Kept,
-    ) -> (Plan<Job>, JobErrors) {
+        kept: &ReloadState,
+    ) -> (Plan<JobContext>, JobErrors) {
         let (mut plan, mut faults) = (Vec::new(), JobErrors::new());
-        let (mut set, mut scratch) = (LabelSet::new(), Scratch::default());
+        let (mut set, mut scratch) = (LabelSet::new(), RelabelScratch::default());
         let mut seen: HashMap<u64, Vec<Arc<ScrapeJob>>> = HashMap::new();
         let mut names = HashSet::new();
         for (job, found) in jobs {
@@ -196,8 +200,8 @@ impl Scrapers {
         job: &Arc<ScrapeJob>,
         is_over: bool,
         ctx: &ComponentContext,
-        kept: &Kept,
-    ) -> Result<Arc<Job>, ComponentError> {
+        kept: &ReloadState,
+    ) -> Result<Arc<JobContext>, ComponentError> {
         if let Some(known) = self.known.get(&job.name)
             && known.is_over == is_over
             && known.job.asks_as(job)
@@ -214,7 +218,7 @@ impl Scrapers {
                 client
             }
         };
-        let work = Job::new(&job.scrape, client, job.series_rules.clone(), ctx, kept);
+        let work = JobContext::new(&job.scrape, client, job.series_rules.clone(), ctx, kept);
         let work = if is_over { work.with_too_many() } else { work };
         let asker = CachedScraper {
             job: job.clone(),

@@ -16,8 +16,8 @@
 //! }
 //! ```
 
-use common::kubernetes::Relabeling;
-use discovery::kubernetes::Role;
+use common::kubernetes::RelabelConfig;
+use discovery::kubernetes::DiscoveryRole;
 use engine::{
     discovery::sanitize,
     graph::{ComponentError, ErrorContext},
@@ -27,16 +27,17 @@ use serde::Deserialize;
 
 use super::{
     arguments::{Arguments, OneRole},
-    component::Operator,
+    component::OperatorComponent,
     job::{
-        AttachMetadata, Exchange, JobBuilder, Limits, NamespaceSelector, Objects, ScrapeJob, Source,
+        AttachMetadata, EndpointSettings, JobBuilder, JobTargets, NamespaceSelector,
+        ObjectSelector, ScrapeJob, ScrapeLimits,
     },
-    monitor::{Monitor, Port, read, whole},
-    selection::Selection,
+    monitor::{MonitorKind, PortReference, read, whole},
+    selection::LabelSelection,
 };
 
 /// The `prometheus.operator.podmonitors` component.
-pub type Component = Operator<PodMonitor>;
+pub type Component = OperatorComponent<PodMonitor>;
 
 /// The `PodMonitor` resource kind.
 #[derive(Clone, Debug)]
@@ -44,31 +45,31 @@ pub struct PodMonitor;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Spec {
+struct PodMonitorSpec {
     attach_metadata: Option<AttachMetadata>,
     job_label: String,
     namespace_selector: NamespaceSelector,
-    pod_metrics_endpoints: Vec<Endpoint>,
+    pod_metrics_endpoints: Vec<PodMonitorEndpoint>,
     pod_target_labels: Vec<String>,
     selector: LabelSelector,
     #[serde(flatten)]
-    limits: Limits,
+    limits: ScrapeLimits,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Endpoint {
+struct PodMonitorEndpoint {
     filter_running: Option<bool>,
-    metric_relabelings: Vec<Relabeling>,
+    metric_relabelings: Vec<RelabelConfig>,
     port: Option<String>,
     port_number: Option<i32>,
-    relabelings: Vec<Relabeling>,
-    target_port: Option<Port>,
+    relabelings: Vec<RelabelConfig>,
+    target_port: Option<PortReference>,
     #[serde(flatten)]
-    exchange: Exchange,
+    exchange: EndpointSettings,
 }
 
-impl Monitor for PodMonitor {
+impl MonitorKind for PodMonitor {
     type Arguments = OneRole;
 
     const KIND: &'static str = "PodMonitor";
@@ -84,7 +85,7 @@ impl Monitor for PodMonitor {
         builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
         whole(
-            read::<Spec>(spec)
+            read::<PodMonitorSpec>(spec)
                 .map_err(ComponentError::from)
                 .and_then(|spec| {
                     let endpoints = spec.pod_metrics_endpoints.iter().enumerate();
@@ -98,23 +99,23 @@ impl Monitor for PodMonitor {
     }
 }
 
-impl Spec {
+impl PodMonitorSpec {
     fn job(
         &self,
         builder: &JobBuilder<'_>,
         at: usize,
-        endpoint: &Endpoint,
+        endpoint: &PodMonitorEndpoint,
     ) -> Result<ScrapeJob, ComponentError> {
         let mut rules = builder.rules()?;
         if endpoint.filter_running.unwrap_or(true) {
             rules.drop_ended_pods()?;
         }
-        let selection = Selection::new(&self.selector, "pod", &mut rules)?;
+        let selection = LabelSelection::new(&self.selector, "pod", &mut rules)?;
         let target_port = endpoint.target_port.as_ref();
         let named = endpoint.port.clone().filter(|port| !port.is_empty());
         let number = endpoint.port_number.filter(|number| *number != 0);
-        let port = named.clone().map(Port::Name);
-        let port = port.or(number.map(Port::Number));
+        let port = named.clone().map(PortReference::Name);
+        let port = port.or(number.map(PortReference::Number));
         if let Some(port) = port.as_ref().or(target_port) {
             rules.keep_port(port)?;
         }
@@ -135,15 +136,15 @@ impl Spec {
             rules.copy_some(&format!("__meta_kubernetes_pod_label_{label}"), "job")?;
         }
         // As in the Prometheus Operator, `portNumber` does not set the `endpoint` label.
-        if let Some(port) = named.map(Port::Name).as_ref().or(target_port) {
+        if let Some(port) = named.map(PortReference::Name).as_ref().or(target_port) {
             rules.set("endpoint", &port.to_string())?;
         }
         builder.relabel(&mut rules, "relabelings", &endpoint.relabelings)?;
         Ok(ScrapeJob {
             name: builder.job_name("podMonitor", &at.to_string()),
             scrape: builder.scrape(&endpoint.exchange, &self.limits)?,
-            source: Source::Objects(Objects {
-                role: Role::Pod,
+            source: JobTargets::Objects(ObjectSelector {
+                role: DiscoveryRole::Pod,
                 namespaces: self.namespace_selector.namespaces(builder.namespace),
                 selection,
                 has_nodes: builder.has_nodes(self.attach_metadata),

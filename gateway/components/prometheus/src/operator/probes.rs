@@ -19,23 +19,26 @@
 
 use std::collections::BTreeMap;
 
-use common::kubernetes::Relabeling;
-use discovery::kubernetes::Role;
-use engine::{graph::ComponentError, relabel::Settings};
+use common::kubernetes::RelabelConfig;
+use discovery::kubernetes::DiscoveryRole;
+use engine::{graph::ComponentError, relabel::RuleSettings};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 
 use super::{
     arguments::{Arguments, OneRole},
-    component::Operator,
-    job::{Exchange, JobBuilder, Limits, NamespaceSelector, Objects, ScrapeJob, Source, targets},
-    monitor::{Monitor, read, whole},
+    component::OperatorComponent,
+    job::{
+        EndpointSettings, JobBuilder, JobTargets, NamespaceSelector, ObjectSelector, ScrapeJob,
+        ScrapeLimits, targets,
+    },
+    monitor::{MonitorKind, read, whole},
     rules::RuleList,
-    selection::Selection,
+    selection::LabelSelection,
 };
 
 /// The `prometheus.operator.probes` component.
-pub type Component = Operator<Probe>;
+pub type Component = OperatorComponent<Probe>;
 
 /// The `Probe` resource kind.
 #[derive(Clone, Debug)]
@@ -43,57 +46,57 @@ pub struct Probe;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Spec {
+struct ProbeSpec {
     job_name: String,
-    metric_relabelings: Vec<Relabeling>,
+    metric_relabelings: Vec<RelabelConfig>,
     module: String,
-    params: Vec<Param>,
-    prober: Prober,
-    targets: Targets,
+    params: Vec<ProbeParam>,
+    prober: ProberSpec,
+    targets: ProbeTargets,
     #[serde(flatten)]
-    exchange: Exchange,
+    exchange: EndpointSettings,
     #[serde(flatten)]
-    limits: Limits,
+    limits: ScrapeLimits,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Param {
+struct ProbeParam {
     name: String,
     values: Vec<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Prober {
+struct ProberSpec {
     url: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Targets {
-    ingress: Option<Ingress>,
-    static_config: Option<Static>,
+struct ProbeTargets {
+    ingress: Option<IngressTargets>,
+    static_config: Option<StaticTargets>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Ingress {
+struct IngressTargets {
     namespace_selector: NamespaceSelector,
-    relabeling_configs: Vec<Relabeling>,
+    relabeling_configs: Vec<RelabelConfig>,
     selector: LabelSelector,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Static {
+struct StaticTargets {
     labels: BTreeMap<String, String>,
-    relabeling_configs: Vec<Relabeling>,
+    relabeling_configs: Vec<RelabelConfig>,
     #[serde(rename = "static")]
     addresses: Vec<String>,
 }
 
-impl Monitor for Probe {
+impl MonitorKind for Probe {
     type Arguments = OneRole;
 
     const KIND: &'static str = "Probe";
@@ -115,14 +118,14 @@ impl Monitor for Probe {
             all.extend(prober);
         }
         whole(
-            read::<Spec>(&spec)
+            read::<ProbeSpec>(&spec)
                 .map_err(ComponentError::from)
                 .and_then(|spec| Ok(vec![spec.job(builder)?])),
         )
     }
 }
 
-impl Spec {
+impl ProbeSpec {
     fn job(&self, builder: &JobBuilder<'_>) -> Result<ScrapeJob, ComponentError> {
         if self.prober.url.is_empty() {
             return Err("prober.url is required".into());
@@ -158,10 +161,10 @@ impl Spec {
 
     fn listed(
         &self,
-        listed: &Static,
+        listed: &StaticTargets,
         builder: &JobBuilder<'_>,
         rules: &mut RuleList,
-    ) -> Result<Source, String> {
+    ) -> Result<JobTargets, String> {
         rules.copy("__address__", "__param_target")?;
         rules.copy("__param_target", "instance")?;
         rules.set("__address__", &self.prober.url)?;
@@ -171,17 +174,17 @@ impl Spec {
         labels
             .entry("namespace".to_owned())
             .or_insert_with(namespace);
-        Ok(Source::Static(targets(&listed.addresses, &labels)))
+        Ok(JobTargets::Static(targets(&listed.addresses, &labels)))
     }
 
     fn ingresses(
         &self,
-        ingress: &Ingress,
+        ingress: &IngressTargets,
         builder: &JobBuilder<'_>,
         rules: &mut RuleList,
-    ) -> Result<Source, String> {
-        let selection = Selection::new(&ingress.selector, "ingress", rules)?;
-        rules.add(Settings {
+    ) -> Result<JobTargets, String> {
+        let selection = LabelSelection::new(&ingress.selector, "ingress", rules)?;
+        rules.add(RuleSettings {
             source_labels: [
                 "__meta_kubernetes_ingress_scheme",
                 "__address__",
@@ -192,7 +195,7 @@ impl Spec {
             regex: "(.+);(.+);(.+)".to_owned(),
             target_label: "__param_target".to_owned(),
             replacement: "${1}://${2}${3}".to_owned(),
-            ..Settings::default()
+            ..RuleSettings::default()
         })?;
         rules.copy("__meta_kubernetes_namespace", "namespace")?;
         rules.copy("__meta_kubernetes_ingress_name", "ingress")?;
@@ -200,8 +203,8 @@ impl Spec {
         rules.copy("__param_target", "instance")?;
         rules.set("__address__", &self.prober.url)?;
         builder.relabel(rules, "relabelingConfigs", &ingress.relabeling_configs)?;
-        Ok(Source::Objects(Objects {
-            role: Role::Ingress,
+        Ok(JobTargets::Objects(ObjectSelector {
+            role: DiscoveryRole::Ingress,
             namespaces: ingress.namespace_selector.namespaces(builder.namespace),
             selection,
             has_nodes: false,

@@ -1,16 +1,16 @@
 //! Builds the ordered list of relabel rules for a job.
 
-use common::{blocks::rule::RuleBlock, kubernetes::Relabeling};
-use engine::relabel::{Action, Rule, Rules, Settings};
+use common::{blocks::rule::RuleBlock, kubernetes::RelabelConfig};
+use engine::relabel::{RelabelAction, RelabelRule, RelabelRules, RuleSettings};
 
-use super::monitor::Port;
+use super::monitor::PortReference;
 
 /// Matches any non-empty value.
 pub(super) const ANYTHING: &str = "(.+)";
 
 /// A list of relabel rules under construction. Methods fail if the rule they add is invalid.
 #[derive(Debug, Default)]
-pub(super) struct RuleList(Vec<Rule>);
+pub(super) struct RuleList(Vec<RelabelRule>);
 
 impl RuleList {
     /// Starts a list with the component's rules, and saves the job name in
@@ -32,8 +32,8 @@ impl RuleList {
     }
 
     /// Appends a rule.
-    pub(super) fn add(&mut self, settings: Settings) -> Result<(), String> {
-        let rule = Rule::new(settings).map_err(|error| error.to_string())?;
+    pub(super) fn add(&mut self, settings: RuleSettings) -> Result<(), String> {
+        let rule = RelabelRule::new(settings).map_err(|error| error.to_string())?;
         self.0.push(rule);
         Ok(())
     }
@@ -50,26 +50,28 @@ impl RuleList {
 
     /// Sets `to` to the first capture group of `regex`, matched against the `from` labels.
     pub(super) fn replace(&mut self, from: &[&str], regex: &str, to: &str) -> Result<(), String> {
-        self.add(Settings {
+        self.add(RuleSettings {
             source_labels: from.iter().map(|name| (*name).to_owned()).collect(),
             regex: regex.to_owned(),
             target_label: to.to_owned(),
-            ..Settings::default()
+            ..RuleSettings::default()
         })
     }
 
     /// Keeps targets whose `label` matches `regex`.
     pub(super) fn keep(&mut self, label: &str, regex: &str) -> Result<(), String> {
-        self.filter(Action::Keep, label, regex)
+        self.filter(RelabelAction::Keep, label, regex)
     }
 
     /// Keeps targets on a container port.
-    pub(super) fn keep_port(&mut self, port: &Port) -> Result<(), String> {
+    pub(super) fn keep_port(&mut self, port: &PortReference) -> Result<(), String> {
         match port {
-            Port::Name(name) if name.is_empty() => Ok(()),
-            Port::Number(0) => Ok(()),
-            Port::Name(name) => self.keep("__meta_kubernetes_pod_container_port_name", name),
-            Port::Number(number) => self.keep(
+            PortReference::Name(name) if name.is_empty() => Ok(()),
+            PortReference::Number(0) => Ok(()),
+            PortReference::Name(name) => {
+                self.keep("__meta_kubernetes_pod_container_port_name", name)
+            }
+            PortReference::Number(number) => self.keep(
                 "__meta_kubernetes_pod_container_port_number",
                 &number.to_string(),
             ),
@@ -79,29 +81,29 @@ impl RuleList {
     /// Drops the targets of terminated pods.
     pub(super) fn drop_ended_pods(&mut self) -> Result<(), String> {
         let label = "__meta_kubernetes_pod_phase";
-        self.filter(Action::Drop, label, "(Failed|Succeeded)")
+        self.filter(RelabelAction::Drop, label, "(Failed|Succeeded)")
     }
 
-    fn filter(&mut self, action: Action, label: &str, regex: &str) -> Result<(), String> {
-        self.add(Settings {
+    fn filter(&mut self, action: RelabelAction, label: &str, regex: &str) -> Result<(), String> {
+        self.add(RuleSettings {
             action,
             source_labels: vec![label.to_owned()],
             regex: regex.to_owned(),
-            ..Settings::default()
+            ..RuleSettings::default()
         })
     }
 
     /// Sets a label to a fixed value.
     pub(super) fn set(&mut self, label: &str, text: &str) -> Result<(), String> {
-        self.add(Settings {
+        self.add(RuleSettings {
             target_label: label.to_owned(),
             replacement: text.to_owned(),
-            ..Settings::default()
+            ..RuleSettings::default()
         })
     }
 
     /// Appends the rules of a resource field.
-    pub(super) fn extend(&mut self, field: &str, rules: &[Relabeling]) -> Result<(), String> {
+    pub(super) fn extend(&mut self, field: &str, rules: &[RelabelConfig]) -> Result<(), String> {
         for (at, rule) in rules.iter().enumerate() {
             let rule = rule.compile();
             self.0
@@ -110,7 +112,7 @@ impl RuleList {
         Ok(())
     }
 
-    pub(super) fn done(self) -> Rules {
-        Rules::new(self.0)
+    pub(super) fn done(self) -> RelabelRules {
+        RelabelRules::new(self.0)
     }
 }

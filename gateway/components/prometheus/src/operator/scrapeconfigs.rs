@@ -24,20 +24,20 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::kubernetes::Relabeling;
+use common::kubernetes::RelabelConfig;
 use discovery::{file, http};
 use engine::graph::ComponentError;
 use serde::Deserialize;
 
 use super::{
     arguments::{Arguments, OneRole},
-    component::Operator,
-    http::Http,
-    job::{Exchange, JobBuilder, Limits, ScrapeJob, Source, targets},
-    lists::List,
-    monitor::{Monitor, read},
+    component::OperatorComponent,
+    http::HttpClientFields,
+    job::{EndpointSettings, JobBuilder, JobTargets, ScrapeJob, ScrapeLimits, targets},
+    lists::DiscoveryConfig,
+    monitor::{MonitorKind, read},
     searches::ClusterSearch,
-    services::{Consul, Ec2, Lightsail, Names, Search, interval},
+    services::{ConsulSdConfig, DnsSdConfig, Ec2SdConfig, LightsailSdConfig, SdConfig, interval},
 };
 
 /// Default refresh intervals of HTTP and file discovery.
@@ -45,7 +45,7 @@ const ASK_INTERVAL: Duration = Duration::from_secs(30);
 const READ_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The `prometheus.operator.scrapeconfigs` component.
-pub type Component = Operator<ScrapeConfig>;
+pub type Component = OperatorComponent<ScrapeConfig>;
 
 /// The `ScrapeConfig` resource kind.
 #[derive(Clone, Debug)]
@@ -53,34 +53,34 @@ pub struct ScrapeConfig;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Spec {
+struct ScrapeConfigSpec {
     #[serde(rename = "fileSDConfigs")]
-    files: Vec<Files>,
+    files: Vec<FileSdConfig>,
     #[serde(rename = "httpSDConfigs")]
-    servers: Vec<Server>,
+    servers: Vec<HttpSdConfig>,
     #[serde(rename = "kubernetesSDConfigs")]
     clusters: Vec<ClusterSearch>,
     #[serde(rename = "consulSDConfigs")]
-    consuls: Vec<Consul>,
+    consuls: Vec<ConsulSdConfig>,
     #[serde(rename = "dnsSDConfigs")]
-    names: Vec<Names>,
+    names: Vec<DnsSdConfig>,
     #[serde(rename = "ec2SDConfigs")]
-    ec2: Vec<Ec2>,
+    ec2: Vec<Ec2SdConfig>,
     #[serde(rename = "lightSailSDConfigs")]
-    lightsail: Vec<Lightsail>,
+    lightsail: Vec<LightsailSdConfig>,
     job_name: Option<String>,
-    metric_relabelings: Vec<Relabeling>,
-    relabelings: Vec<Relabeling>,
-    static_configs: Vec<Static>,
+    metric_relabelings: Vec<RelabelConfig>,
+    relabelings: Vec<RelabelConfig>,
+    static_configs: Vec<StaticConfig>,
     #[serde(flatten)]
-    exchange: Exchange,
+    exchange: EndpointSettings,
     #[serde(flatten)]
-    limits: Limits,
+    limits: ScrapeLimits,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Static {
+struct StaticConfig {
     labels: BTreeMap<String, String>,
     targets: Vec<String>,
 }
@@ -88,7 +88,7 @@ struct Static {
 /// An entry of `fileSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Files {
+struct FileSdConfig {
     files: Vec<String>,
     refresh_interval: Option<String>,
 }
@@ -96,14 +96,14 @@ struct Files {
 /// An entry of `httpSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Server {
+struct HttpSdConfig {
     refresh_interval: Option<String>,
     url: String,
     #[serde(flatten)]
-    http: Http,
+    http: HttpClientFields,
 }
 
-impl Monitor for ScrapeConfig {
+impl MonitorKind for ScrapeConfig {
     type Arguments = OneRole;
 
     const KIND: &'static str = "ScrapeConfig";
@@ -119,7 +119,7 @@ impl Monitor for ScrapeConfig {
         json: &serde_json::Value,
         builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
-        let spec: Spec = match read(json) {
+        let spec: ScrapeConfigSpec = match read(json) {
             Ok(spec) => spec,
             Err(error) => return (Vec::new(), vec![error.to_string()]),
         };
@@ -148,16 +148,16 @@ impl Monitor for ScrapeConfig {
 fn searches(
     kind: &'static str,
     field: &'static str,
-    all: &[impl Search],
+    all: &[impl SdConfig],
     builder: &JobBuilder<'_>,
 ) -> Vec<(
     &'static str,
     &'static str,
     usize,
-    Result<Source, ComponentError>,
+    Result<JobTargets, ComponentError>,
 )> {
     let all = all.iter().enumerate();
-    let source = |(at, one): (usize, &_)| (kind, field, at, Search::source(one, builder));
+    let source = |(at, one): (usize, &_)| (kind, field, at, SdConfig::source(one, builder));
     all.map(source).collect()
 }
 
@@ -186,36 +186,38 @@ fn unknown(spec: &serde_json::Value) -> Vec<String> {
     others.collect()
 }
 
-impl Search for Static {
-    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, ComponentError> {
-        Ok(Source::Static(targets(&self.targets, &self.labels)))
+impl SdConfig for StaticConfig {
+    fn source(&self, _: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
+        Ok(JobTargets::Static(targets(&self.targets, &self.labels)))
     }
 }
 
-impl Search for Files {
-    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, ComponentError> {
+impl SdConfig for FileSdConfig {
+    fn source(&self, _: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
         let every = interval(&self.refresh_interval, READ_INTERVAL)?;
         let arguments = file::Arguments::new(self.files.clone(), every)?;
-        Ok(Source::List(Box::new(List::Files(arguments))))
+        Ok(JobTargets::List(Box::new(DiscoveryConfig::Files(
+            arguments,
+        ))))
     }
 }
 
-impl Search for Server {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, ComponentError> {
+impl SdConfig for HttpSdConfig {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
         let every = interval(&self.refresh_interval, ASK_INTERVAL)?;
         let client = self.http.client(&builder.reader, builder.files)?;
         let arguments = http::Arguments::new(self.url.clone(), every, client)?;
-        Ok(Source::List(Box::new(List::Http(arguments))))
+        Ok(JobTargets::List(Box::new(DiscoveryConfig::Http(arguments))))
     }
 }
 
-impl Spec {
+impl ScrapeConfigSpec {
     fn job(
         &self,
         builder: &JobBuilder<'_>,
         kind: &str,
         at: usize,
-        source: Source,
+        source: JobTargets,
     ) -> Result<ScrapeJob, ComponentError> {
         let mut rules = builder.rules()?;
         if let Some(name) = self.job_name.as_ref().filter(|name| !name.is_empty()) {

@@ -1,17 +1,17 @@
 //! Converts `kubernetesSDConfigs` to discovery arguments.
 
 use common::kubernetes::ServerArguments;
-use discovery::kubernetes::{self, Role, SelectorArguments};
+use discovery::kubernetes::{self, DiscoveryRole, SelectorArguments};
 use engine::graph::ComponentError;
 use serde::Deserialize;
 use syntax::{FromValue, Value};
 
 use super::{
-    http::Http,
-    job::{AttachMetadata, JobBuilder, Objects, Source},
-    lists::List,
-    selection::Selection,
-    services::Search,
+    http::HttpClientFields,
+    job::{AttachMetadata, JobBuilder, JobTargets, ObjectSelector},
+    lists::DiscoveryConfig,
+    selection::LabelSelection,
+    services::SdConfig,
 };
 
 /// An entry of `kubernetesSDConfigs`.
@@ -20,17 +20,17 @@ use super::{
 pub(super) struct ClusterSearch {
     api_server: Option<String>,
     attach_metadata: AttachMetadata,
-    namespaces: Namespaces,
+    namespaces: NamespaceDiscovery,
     role: String,
-    selectors: Vec<Selector>,
+    selectors: Vec<RoleSelector>,
     #[serde(flatten)]
-    http: Http,
+    http: HttpClientFields,
 }
 
 /// Namespaces to search. Defaults to all.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Namespaces {
+struct NamespaceDiscovery {
     names: Vec<String>,
     own_namespace: bool,
 }
@@ -38,14 +38,14 @@ struct Namespaces {
 /// Label and field selectors for one kind of object.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Selector {
+struct RoleSelector {
     role: String,
     label: String,
     field: String,
 }
 
-impl Search for ClusterSearch {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, ComponentError> {
+impl SdConfig for ClusterSearch {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
         let role = role(&self.role)?;
         let has_nodes = self.attach_metadata.node && role.has_nodes();
         if self.attach_metadata.node && !has_nodes {
@@ -60,23 +60,23 @@ impl Search for ClusterSearch {
         let server = self.server(builder)?;
         let selectors = self.selectors.iter().map(|selector| selector.read(role));
         let selectors: Vec<_> = selectors.collect::<Result<_, String>>()?;
-        let Namespaces {
+        let NamespaceDiscovery {
             names,
             own_namespace,
         } = &self.namespaces;
         if server.is_none() && selectors.is_empty() && !own_namespace {
             // The shared watches are sufficient.
-            return Ok(Source::Objects(Objects {
+            return Ok(JobTargets::Objects(ObjectSelector {
                 role,
                 namespaces: names.clone(),
-                selection: Selection::default(),
-                has_nodes: has_nodes || role == Role::Node,
+                selection: LabelSelection::default(),
+                has_nodes: has_nodes || role == DiscoveryRole::Node,
             }));
         }
         let arguments = kubernetes::Arguments {
             role,
             server: server.unwrap_or_else(|| builder.arguments.client.clone()),
-            namespaces: kubernetes::Namespaces {
+            namespaces: kubernetes::NamespacesBlock {
                 own_namespace: *own_namespace,
                 names: names.clone(),
             },
@@ -87,7 +87,9 @@ impl Search for ClusterSearch {
             },
         };
         arguments.check()?;
-        Ok(Source::List(Box::new(List::Cluster(arguments))))
+        Ok(JobTargets::List(Box::new(DiscoveryConfig::Cluster(
+            arguments,
+        ))))
     }
 }
 
@@ -96,7 +98,9 @@ impl ClusterSearch {
     fn server(&self, builder: &JobBuilder<'_>) -> Result<Option<ServerArguments>, ComponentError> {
         let client = self.http.client(&builder.reader, builder.files)?;
         match self.api_server.as_deref().unwrap_or_default() {
-            "" if client != Http::default().client(&builder.reader, builder.files)? => {
+            "" if client
+                != HttpClientFields::default().client(&builder.reader, builder.files)? =>
+            {
                 Err("HTTP client settings need apiServer".into())
             }
             "" => Ok(None),
@@ -108,8 +112,8 @@ impl ClusterSearch {
     }
 }
 
-impl Selector {
-    fn read(&self, of: Role) -> Result<SelectorArguments, String> {
+impl RoleSelector {
+    fn read(&self, of: DiscoveryRole) -> Result<SelectorArguments, String> {
         let role = role(&self.role).map_err(|why| format!("selectors: {why}"))?;
         if !of.needs().contains(&role) {
             let (role, of) = (role.as_str(), of.as_str());
@@ -126,7 +130,7 @@ impl Selector {
 }
 
 /// Parses a role, which resources capitalize.
-fn role(text: &str) -> Result<Role, String> {
-    let role = Role::from_value(&Value::from(text.to_lowercase()));
+fn role(text: &str) -> Result<DiscoveryRole, String> {
+    let role = DiscoveryRole::from_value(&Value::from(text.to_lowercase()));
     role.map_err(|why| format!("role {why}"))
 }

@@ -4,7 +4,7 @@
 use discovery::kubernetes::LabelLookup;
 use engine::{
     discovery::sanitize,
-    relabel::{Action, Pattern, Settings},
+    relabel::{RelabelAction, RelabelPattern, RuleSettings},
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
@@ -12,18 +12,18 @@ use super::rules::RuleList;
 
 /// Conditions on the labels of an object.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Selection(Vec<LabelCondition>);
+pub(super) struct LabelSelection(Vec<LabelCondition>);
 
 #[derive(Clone, Debug, PartialEq)]
 struct LabelCondition {
     label: String,
     /// Pattern for the value. `None` matches any value.
-    value: Option<Pattern>,
+    value: Option<RelabelPattern>,
     /// Whether a match selects or excludes the object.
     is_wanted: bool,
 }
 
-impl Selection {
+impl LabelSelection {
     /// Parses a selector, and appends its relabel rules for objects of `kind`, such as `service`.
     ///
     /// # Errors
@@ -45,17 +45,19 @@ impl Selection {
                 regex = format!("{values};true");
             }
             let action = if is_wanted {
-                Action::Keep
+                RelabelAction::Keep
             } else {
-                Action::Drop
+                RelabelAction::Drop
             };
-            rules.add(Settings {
+            rules.add(RuleSettings {
                 action,
                 source_labels,
                 regex,
-                ..Settings::default()
+                ..RuleSettings::default()
             })?;
-            let value = values.map(|values| Pattern::new(&values)).transpose();
+            let value = values
+                .map(|values| RelabelPattern::new(&values))
+                .transpose();
             conditions.push(LabelCondition {
                 label: label.to_owned(),
                 value: value.map_err(|why| format!("selector: {why}"))?,

@@ -17,8 +17,8 @@
 //! }
 //! ```
 
-use common::{ArgumentError, kubernetes::Relabeling};
-use discovery::kubernetes::Role;
+use common::{ArgumentError, kubernetes::RelabelConfig};
+use discovery::kubernetes::DiscoveryRole;
 use engine::{
     discovery::sanitize,
     graph::{ComponentError, ErrorContext},
@@ -28,16 +28,17 @@ use serde::Deserialize;
 
 use super::{
     arguments,
-    component::Operator,
+    component::OperatorComponent,
     job::{
-        AttachMetadata, Exchange, JobBuilder, Limits, NamespaceSelector, Objects, ScrapeJob, Source,
+        AttachMetadata, EndpointSettings, JobBuilder, JobTargets, NamespaceSelector,
+        ObjectSelector, ScrapeJob, ScrapeLimits,
     },
-    monitor::{Monitor, Port, read, whole},
-    selection::Selection,
+    monitor::{MonitorKind, PortReference, read, whole},
+    selection::LabelSelection,
 };
 
 /// The `prometheus.operator.servicemonitors` component.
-pub type Component = Operator<ServiceMonitor>;
+pub type Component = OperatorComponent<ServiceMonitor>;
 
 /// Arguments of `prometheus.operator.servicemonitors`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -50,14 +51,14 @@ pub struct Arguments {
     #[attr(default = false)]
     allow_arbitrary_file_access: bool,
     /// Kubernetes role to discover targets with: `endpoints`, or its successor `endpointslice`.
-    #[attr(default = Role::Endpoints)]
-    kubernetes_role: Role,
+    #[attr(default = DiscoveryRole::Endpoints)]
+    kubernetes_role: DiscoveryRole,
 }
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.kubernetes_role {
-            Role::Endpoints | Role::EndpointSlice => Ok(()),
+            DiscoveryRole::Endpoints | DiscoveryRole::EndpointSlice => Ok(()),
             _ => {
                 let why = "must be \"endpoints\" or \"endpointslice\"";
                 Err(ArgumentError::new("kubernetes_role", why))
@@ -72,31 +73,31 @@ pub struct ServiceMonitor;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Spec {
+struct ServiceMonitorSpec {
     attach_metadata: Option<AttachMetadata>,
-    endpoints: Vec<Endpoint>,
+    endpoints: Vec<ServiceMonitorEndpoint>,
     job_label: String,
     namespace_selector: NamespaceSelector,
     pod_target_labels: Vec<String>,
     selector: LabelSelector,
     target_labels: Vec<String>,
     #[serde(flatten)]
-    limits: Limits,
+    limits: ScrapeLimits,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Endpoint {
+struct ServiceMonitorEndpoint {
     filter_running: Option<bool>,
-    metric_relabelings: Vec<Relabeling>,
+    metric_relabelings: Vec<RelabelConfig>,
     port: String,
-    relabelings: Vec<Relabeling>,
-    target_port: Option<Port>,
+    relabelings: Vec<RelabelConfig>,
+    target_port: Option<PortReference>,
     #[serde(flatten)]
-    exchange: Exchange,
+    exchange: EndpointSettings,
 }
 
-impl Monitor for ServiceMonitor {
+impl MonitorKind for ServiceMonitor {
     type Arguments = Arguments;
 
     const KIND: &'static str = "ServiceMonitor";
@@ -116,7 +117,7 @@ impl Monitor for ServiceMonitor {
         builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
         whole(
-            read::<Spec>(spec)
+            read::<ServiceMonitorSpec>(spec)
                 .map_err(ComponentError::from)
                 .and_then(|spec| {
                     let endpoints = spec.endpoints.iter().enumerate();
@@ -130,18 +131,18 @@ impl Monitor for ServiceMonitor {
     }
 }
 
-impl Spec {
+impl ServiceMonitorSpec {
     fn job(
         &self,
         builder: &JobBuilder<'_>,
-        role: Role,
+        role: DiscoveryRole,
         at: usize,
-        endpoint: &Endpoint,
+        endpoint: &ServiceMonitorEndpoint,
     ) -> Result<ScrapeJob, ComponentError> {
         let mut rules = builder.rules()?;
-        let selection = Selection::new(&self.selector, "service", &mut rules)?;
+        let selection = LabelSelection::new(&self.selector, "service", &mut rules)?;
         let kind = match role {
-            Role::EndpointSlice => "endpointslice",
+            DiscoveryRole::EndpointSlice => "endpointslice",
             _ => "endpoint",
         };
         let target_port = endpoint.target_port.as_ref();
@@ -192,7 +193,7 @@ impl Spec {
         Ok(ScrapeJob {
             name: builder.job_name("serviceMonitor", &at.to_string()),
             scrape: builder.scrape(&endpoint.exchange, &self.limits)?,
-            source: Source::Objects(Objects {
+            source: JobTargets::Objects(ObjectSelector {
                 role,
                 namespaces: self.namespace_selector.namespaces(builder.namespace),
                 selection,

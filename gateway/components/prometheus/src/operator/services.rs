@@ -3,15 +3,15 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::{ArgumentError, kubernetes::references::Key};
-use discovery::{aws::Account, consul, dns, ec2, lightsail};
+use common::{ArgumentError, kubernetes::references::KeySelector};
+use discovery::{aws::AwsAccount, consul, dns, ec2, lightsail};
 use engine::graph::ComponentError;
 use serde::Deserialize;
 
 use super::{
-    http::Http,
-    job::{JobBuilder, Source, time},
-    lists::List,
+    http::HttpClientFields,
+    job::{JobBuilder, JobTargets, time},
+    lists::DiscoveryConfig,
 };
 
 /// Default refresh intervals.
@@ -20,12 +20,12 @@ const DNS_INTERVAL: Duration = Duration::from_secs(30);
 const AWS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// An entry of a service discovery field.
-pub(super) trait Search {
+pub(super) trait SdConfig {
     /// Converts the entry to a target source.
     ///
     /// # Errors
     /// Fails if the entry is invalid.
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, ComponentError>;
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError>;
 }
 
 /// Parses `refreshInterval`.
@@ -34,15 +34,18 @@ pub(super) fn interval(text: &Option<String>, default: Duration) -> Result<Durat
     text.map_or(Ok(default), |text| time("refreshInterval", text))
 }
 
-fn checked(list: List, found: Result<(), ArgumentError>) -> Result<Source, ArgumentError> {
+fn checked(
+    list: DiscoveryConfig,
+    found: Result<(), ArgumentError>,
+) -> Result<JobTargets, ArgumentError> {
     found?;
-    Ok(Source::List(Box::new(list)))
+    Ok(JobTargets::List(Box::new(list)))
 }
 
 /// An entry of `consulSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Consul {
+pub(super) struct ConsulSdConfig {
     allow_stale: Option<bool>,
     datacenter: String,
     filter: Option<String>,
@@ -56,13 +59,13 @@ pub(super) struct Consul {
     services: Vec<String>,
     tag_separator: Option<String>,
     tags: Vec<String>,
-    token_ref: Option<Key>,
+    token_ref: Option<KeySelector>,
     #[serde(flatten)]
-    http: Http,
+    http: HttpClientFields,
 }
 
-impl Search for Consul {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, ComponentError> {
+impl SdConfig for ConsulSdConfig {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
         for (name, field, instead) in [
             (
                 "filter",
@@ -99,14 +102,14 @@ impl Search for Consul {
             client: self.http.client(&builder.reader, builder.files)?,
         };
         let found = arguments.check();
-        Ok(checked(List::Consul(arguments), found)?)
+        Ok(checked(DiscoveryConfig::Consul(arguments), found)?)
     }
 }
 
 /// An entry of `dnsSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Names {
+pub(super) struct DnsSdConfig {
     names: Vec<String>,
     port: u16,
     refresh_interval: Option<String>,
@@ -114,8 +117,8 @@ pub(super) struct Names {
     kind: Option<String>,
 }
 
-impl Search for Names {
-    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, ComponentError> {
+impl SdConfig for DnsSdConfig {
+    fn source(&self, _: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
         let arguments = dns::Arguments {
             names: self.names.clone(),
             port: self.port,
@@ -123,7 +126,7 @@ impl Search for Names {
             kind: self.kind.clone().unwrap_or_else(|| "SRV".to_owned()),
         };
         let found = arguments.check();
-        Ok(checked(List::Names(arguments), found)?)
+        Ok(checked(DiscoveryConfig::Names(arguments), found)?)
     }
 }
 
@@ -131,27 +134,27 @@ impl Search for Names {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct AwsFields {
-    access_key: Option<Key>,
+    access_key: Option<KeySelector>,
     endpoint: String,
     port: Option<u16>,
     refresh_interval: Option<String>,
     region: String,
     #[serde(rename = "roleARN")]
     role_arn: String,
-    secret_key: Option<Key>,
+    secret_key: Option<KeySelector>,
     #[serde(flatten)]
-    http: Http,
+    http: HttpClientFields,
 }
 
 impl AwsFields {
-    fn account(&self, builder: &JobBuilder<'_>) -> Result<Account, ComponentError> {
-        let read = |key: &Option<Key>| {
+    fn account(&self, builder: &JobBuilder<'_>) -> Result<AwsAccount, ComponentError> {
+        let read = |key: &Option<KeySelector>| {
             key.as_ref()
                 .map(|key| builder.reader.secret(key))
                 .transpose()
         };
         let name = read(&self.access_key)?;
-        let account = Account {
+        let account = AwsAccount {
             access_key: name.map_or_else(String::new, |name| name.expose().to_owned()),
             endpoint: self.endpoint.clone(),
             port: self.port.unwrap_or(80),
@@ -170,22 +173,22 @@ impl AwsFields {
 /// An entry of `ec2SDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Ec2 {
-    filters: Vec<Filter>,
+pub(super) struct Ec2SdConfig {
+    filters: Vec<Ec2Filter>,
     #[serde(flatten)]
     machines: AwsFields,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Filter {
+struct Ec2Filter {
     name: String,
     values: Vec<String>,
 }
 
-impl Search for Ec2 {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, ComponentError> {
-        let filters = self.filters.iter().map(|filter| ec2::Filter {
+impl SdConfig for Ec2SdConfig {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
+        let filters = self.filters.iter().map(|filter| ec2::Ec2Filter {
             name: filter.name.clone(),
             values: filter.values.clone(),
         });
@@ -193,22 +196,24 @@ impl Search for Ec2 {
             account: self.machines.account(builder)?,
             filter: filters.collect(),
         };
-        Ok(Source::List(Box::new(List::Ec2(arguments))))
+        Ok(JobTargets::List(Box::new(DiscoveryConfig::Ec2(arguments))))
     }
 }
 
 /// An entry of `lightSailSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Lightsail {
+pub(super) struct LightsailSdConfig {
     #[serde(flatten)]
     machines: AwsFields,
 }
 
-impl Search for Lightsail {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, ComponentError> {
+impl SdConfig for LightsailSdConfig {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
         let account = self.machines.account(builder)?;
         let arguments = lightsail::Arguments { account };
-        Ok(Source::List(Box::new(List::Lightsail(arguments))))
+        Ok(JobTargets::List(Box::new(DiscoveryConfig::Lightsail(
+            arguments,
+        ))))
     }
 }

@@ -3,22 +3,22 @@
 use std::{sync::Arc, time::Duration};
 
 use common::{
-    kubernetes::references::{Known, Reader, Reference},
+    kubernetes::references::{Known, ObjectReference, ReferenceResolver},
     testing::decode,
 };
-use discovery::kubernetes::Role;
+use discovery::kubernetes::DiscoveryRole;
 use engine::{
     discovery::Target,
-    relabel::{Action, Rules, Scratch, Settings},
+    relabel::{RelabelAction, RelabelRules, RelabelScratch, RuleSettings},
 };
 use protos::prometheus::LabelSet;
 use serde_json::{Value as Json, json};
 use syntax::Secret;
 
 use super::{
-    job::{JobBuilder, Objects, ScrapeJob, Source},
-    lists::List,
-    monitor::Monitor,
+    job::{JobBuilder, JobTargets, ObjectSelector, ScrapeJob},
+    lists::DiscoveryConfig,
+    monitor::MonitorKind,
     plan::resolve,
     podmonitors::PodMonitor,
     probes::Probe,
@@ -26,14 +26,14 @@ use super::{
     scrapeconfigs::ScrapeConfig,
     servicemonitors::ServiceMonitor,
 };
-use crate::scrape::{self, Protocol};
+use crate::scrape::{self, ScrapeProtocol};
 
 /// A component-level rule, and the rules that each job then starts with.
 const RULE: &str = "rule {\n target_label = \"__meta_foo\"\n replacement = \"bar\"\n}";
 const BEGIN: [&str; 2] = ["= bar > __meta_foo", "job > __tmp_prometheus_job_name"];
 
 /// Resolves references. Only `login` exists, with a user and a password.
-fn find(reference: &Reference) -> Known {
+fn find(reference: &ObjectReference) -> Known {
     let texts = match reference.name.as_str() {
         "login" => Ok([("user", "me"), ("password", "hidden")]),
         _ => Err(format!("{reference} is not there")),
@@ -48,15 +48,15 @@ fn find(reference: &Reference) -> Known {
 }
 
 /// Builds the jobs of the resource `shop/web`.
-fn jobs<M: Monitor>(arguments: &str, spec: Json) -> (Vec<ScrapeJob>, Vec<String>) {
+fn jobs<M: MonitorKind>(arguments: &str, spec: Json) -> (Vec<ScrapeJob>, Vec<String>) {
     let arguments = format!("forward_to = []\n{RULE}\n{arguments}");
     let arguments: M::Arguments = decode(&arguments).unwrap();
-    let reader = Reader::new("shop", &find);
+    let reader = ReferenceResolver::new("shop", &find);
     let mut builder = JobBuilder::new::<M>(&arguments, ("shop", "web"), reader);
     builder.jobs::<M>(&arguments, &spec)
 }
 
-fn job<M: Monitor>(spec: Json) -> ScrapeJob {
+fn job<M: MonitorKind>(spec: Json) -> ScrapeJob {
     let (mut jobs, problems) = jobs::<M>("", spec);
     assert_eq!(problems, [""; 0]);
     assert_eq!(jobs.len(), 1);
@@ -65,10 +65,10 @@ fn job<M: Monitor>(spec: Json) -> ScrapeJob {
 
 /// Parses rules in a shorthand: `keep a;b ~ regex`, `a > target`, `a;b ~ regex > target`,
 /// `a ~ regex = text > target`, `= text > target`. An at sign expands to `__meta_kubernetes_`.
-fn rules<'a>(lines: impl IntoIterator<Item = &'a str>) -> Rules {
+fn rules<'a>(lines: impl IntoIterator<Item = &'a str>) -> RelabelRules {
     let mut rules = RuleList::default();
     for line in lines {
-        let mut settings = Settings::default();
+        let mut settings = RuleSettings::default();
         let (left, target) = line.rsplit_once(" > ").unwrap_or((line, ""));
         settings.target_label = target.to_owned();
         let mut sources = left;
@@ -76,7 +76,10 @@ fn rules<'a>(lines: impl IntoIterator<Item = &'a str>) -> Rules {
             settings.replacement = text.to_owned();
             sources = "";
         }
-        for (word, action) in [("keep ", Action::Keep), ("drop ", Action::Drop)] {
+        for (word, action) in [
+            ("keep ", RelabelAction::Keep),
+            ("drop ", RelabelAction::Drop),
+        ] {
             if let Some(rest) = sources.strip_prefix(word) {
                 (sources, settings.action) = (rest, action);
             }
@@ -95,15 +98,15 @@ fn rules<'a>(lines: impl IntoIterator<Item = &'a str>) -> Rules {
     rules.done()
 }
 
-fn all<'a>(lines: &'a [&'a str]) -> Rules {
+fn all<'a>(lines: &'a [&'a str]) -> RelabelRules {
     rules(BEGIN.into_iter().chain(lines.iter().copied()))
 }
 
-fn objects(role: Role, namespaces: &[&str], has_nodes: bool, found: &Source) {
-    let Source::Objects(found) = found else {
+fn objects(role: DiscoveryRole, namespaces: &[&str], has_nodes: bool, found: &JobTargets) {
+    let JobTargets::Objects(found) = found else {
         panic!("{found:?}");
     };
-    let expected = Objects {
+    let expected = ObjectSelector {
         role,
         namespaces: namespaces.iter().map(|name| (*name).to_owned()).collect(),
         selection: found.selection.clone(),
@@ -117,7 +120,7 @@ fn minimal_service_monitor_selects_own_namespace() {
     let found = job::<ServiceMonitor>(json!({ "endpoints": [{}] }));
     assert_eq!(&*found.name, "serviceMonitor/shop/web/0");
     assert_eq!(found.scrape, scrape::Arguments::default());
-    objects(Role::Endpoints, &["shop"], false, &found.source);
+    objects(DiscoveryRole::Endpoints, &["shop"], false, &found.source);
     let expected = all(&[
         "@endpoint_address_target_kind;@endpoint_address_target_name ~ Node;(.*) > node",
         "@endpoint_address_target_kind;@endpoint_address_target_name ~ Pod;(.*) > pod",
@@ -165,7 +168,12 @@ fn service_monitor_with_all_fields() {
         }],
     });
     let found = job::<ServiceMonitor>(spec);
-    objects(Role::Endpoints, &["one", "two"], true, &found.source);
+    objects(
+        DiscoveryRole::Endpoints,
+        &["one", "two"],
+        true,
+        &found.source,
+    );
     let expected = all(&[
         "keep @service_label_foo;@service_labelpresent_foo ~ (bar);true",
         "keep @service_label_key;@service_labelpresent_key ~ (v0|v1);true",
@@ -192,7 +200,7 @@ fn service_monitor_with_all_fields() {
     let scrape = &found.scrape;
     let times = (scrape.scrape_interval, scrape.scrape_timeout);
     assert_eq!(times, (Duration::from_secs(720), Duration::from_secs(17)));
-    assert_eq!(scrape.scrape_protocols, [Protocol::Proto]);
+    assert_eq!(scrape.scrape_protocols, [ScrapeProtocol::Proto]);
     assert_eq!(
         [
             scrape.sample_limit,
@@ -229,7 +237,12 @@ fn target_port_by_name_or_number_with_endpoint_slices() {
     ] {
         let spec = json!({ "endpoints": [{ "targetPort": port }] });
         let (found, _) = jobs::<ServiceMonitor>("kubernetes_role = \"endpointslice\"", spec);
-        objects(Role::EndpointSlice, &["shop"], false, &found[0].source);
+        objects(
+            DiscoveryRole::EndpointSlice,
+            &["shop"],
+            false,
+            &found[0].source,
+        );
         let endpoint = format!("= {} > endpoint", port.as_str().unwrap_or("4242"));
         let expected = all(&[
             kept,
@@ -292,7 +305,7 @@ fn pod_monitor_selects_pods() {
             Some("= 8081 > endpoint"),
         ),
     ] {
-        objects(Role::Pod, &[], false, &job.source);
+        objects(DiscoveryRole::Pod, &[], false, &job.source);
         let middle = [
             "keep @pod_label_foo;@pod_labelpresent_foo ~ (bar);true",
             port,
@@ -335,7 +348,7 @@ fn scrape_class_fills_unset_fields() {
     for (named, class) in [("mesh", "mesh"), ("", "usual")] {
         let (found, problems) = monitor(named, json!({}));
         assert_eq!(problems, [""; 0]);
-        objects(Role::Pod, &["shop"], true, &found[0].source);
+        objects(DiscoveryRole::Pod, &["shop"], true, &found[0].source);
         let client = &found[0].scrape.client;
         assert_eq!(
             client.tls_config.as_ref().unwrap().ca_file,
@@ -416,7 +429,7 @@ fn probe_with_static_and_ingress_targets() {
         ])
     };
     let targets = vec![target("prometheus.io"), target("promcon.io")];
-    assert_eq!(found.source, Source::Static(targets));
+    assert_eq!(found.source, JobTargets::Static(targets));
     let scrape = &found.scrape;
     let place = (
         &*scrape.scheme,
@@ -431,7 +444,7 @@ fn probe_with_static_and_ingress_targets() {
         "jobName": "looks", "prober": { "url": "foo.bar", "path": "/x" },
         "targets": { "ingress": { "selector": { "matchLabels": { "foo": "bar" } } } },
     }));
-    objects(Role::Ingress, &["shop"], false, &found.source);
+    objects(DiscoveryRole::Ingress, &["shop"], false, &found.source);
     assert_eq!(found.scrape.metrics_path, "/x");
     let expected = all(&[
         "= looks > job",
@@ -514,22 +527,27 @@ fn scrape_config_with_file_and_kubernetes_discovery() {
     ]);
     assert_eq!(found.rules, expected);
     let arguments = "files = [\"/tmp/myfile.json\"]\nrefresh_interval = \"5m\"";
-    let list = List::Files(decode(arguments).unwrap());
-    assert_eq!(found.source, Source::List(Box::new(list)));
+    let list = DiscoveryConfig::Files(decode(arguments).unwrap());
+    assert_eq!(found.source, JobTargets::List(Box::new(list)));
 
     let found = |config: Json| source("kubernetesSDConfigs", config);
     let pods = found(json!({
         "role": "Pod", "namespaces": { "names": ["a", "b"] }, "attachMetadata": { "node": true },
     }));
-    objects(Role::Pod, &["a", "b"], true, &pods.unwrap().source);
+    objects(DiscoveryRole::Pod, &["a", "b"], true, &pods.unwrap().source);
     objects(
-        Role::Node,
+        DiscoveryRole::Node,
         &[],
         true,
         &found(json!({ "role": "Node" })).unwrap().source,
     );
     let service = json!({ "role": "Service", "attachMetadata": { "node": true } });
-    objects(Role::Service, &[], false, &found(service).unwrap().source);
+    objects(
+        DiscoveryRole::Service,
+        &[],
+        false,
+        &found(service).unwrap().source,
+    );
     for (config, arguments) in [
         (
             json!({ "role": "node", "selectors": [{ "role": "Node", "label": "component=executor" }] }),
@@ -548,9 +566,9 @@ fn scrape_config_with_file_and_kubernetes_discovery() {
              authorization {\n type = \"Bearer\"\n credentials = \"hidden\"\n}",
         ),
     ] {
-        let list = List::Cluster(decode(arguments).unwrap());
+        let list = DiscoveryConfig::Cluster(decode(arguments).unwrap());
         let found = found(config).unwrap().source;
-        assert_eq!(found, Source::List(Box::new(list)));
+        assert_eq!(found, JobTargets::List(Box::new(list)));
     }
     for (config, words) in [
         (json!({ "role": "Job" }), "kubernetesSDConfigs[0]: role"),
@@ -589,16 +607,19 @@ fn scrape_config_with_consul_dns_and_aws_discovery() {
     });
     let arguments = "server = \"consul:8500\"\nscheme = \"https\"\ntoken = \"hidden\"\ntags = [\"a\"]\n\
                      refresh_interval = \"1m\"\nfollow_redirects = false";
-    let list = List::Consul(decode(arguments).unwrap());
+    let list = DiscoveryConfig::Consul(decode(arguments).unwrap());
     assert_eq!(
         source("consulSDConfigs", consul),
-        Source::List(Box::new(list))
+        JobTargets::List(Box::new(list))
     );
 
     let names = json!({ "names": ["a.example"], "type": "A", "port": 80 });
     let arguments = "names = [\"a.example\"]\ntype = \"A\"\nport = 80";
-    let list = List::Names(decode(arguments).unwrap());
-    assert_eq!(source("dnsSDConfigs", names), Source::List(Box::new(list)));
+    let list = DiscoveryConfig::Names(decode(arguments).unwrap());
+    assert_eq!(
+        source("dnsSDConfigs", names),
+        JobTargets::List(Box::new(list))
+    );
 
     let machines = json!({
         "region": "eu-west-1", "accessKey": key("user"), "secretKey": key("password"), "roleARN": "arn:a",
@@ -606,16 +627,16 @@ fn scrape_config_with_consul_dns_and_aws_discovery() {
     });
     let arguments = "region = \"eu-west-1\"\naccess_key = \"me\"\nsecret_key = \"hidden\"\nrole_arn = \"arn:a\"\n\
                      port = 9100";
-    let list = List::Lightsail(decode(arguments).unwrap());
+    let list = DiscoveryConfig::Lightsail(decode(arguments).unwrap());
     let found = source("lightSailSDConfigs", machines.clone());
-    assert_eq!(found, Source::List(Box::new(list)));
+    assert_eq!(found, JobTargets::List(Box::new(list)));
     let mut filtered = machines;
     filtered["filters"] = json!([{ "name": "tag:a", "values": ["b"] }]);
     let arguments = format!("{arguments}\nfilter {{\n name = \"tag:a\"\n values = [\"b\"]\n}}");
-    let list = List::Ec2(decode(&arguments).unwrap());
+    let list = DiscoveryConfig::Ec2(decode(&arguments).unwrap());
     assert_eq!(
         source("ec2SDConfigs", filtered),
-        Source::List(Box::new(list))
+        JobTargets::List(Box::new(list))
     );
 
     for (field, config, words) in [
@@ -712,7 +733,7 @@ fn selector_prefilters_by_object_labels() {
             },
         }),
     );
-    let Source::Objects(Objects { selection, .. }) = &found[0].source else {
+    let JobTargets::Objects(ObjectSelector { selection, .. }) = &found[0].source else {
         panic!("{found:?}");
     };
     for (labels, expected) in [
@@ -744,10 +765,10 @@ fn target_gets_job_labels() {
         } },
     });
     let job = job::<Probe>(spec);
-    let Source::Static(targets) = &job.source else {
+    let JobTargets::Static(targets) = &job.source else {
         panic!("{job:?}");
     };
-    let (mut set, mut scratch) = (LabelSet::new(), Scratch::default());
+    let (mut set, mut scratch) = (LabelSet::new(), RelabelScratch::default());
     let target = resolve(&job, &targets[0], (&mut set, &mut scratch));
     let target = target.unwrap().unwrap();
     let url = "http://blackbox:9115/probe?module=tcp&target=db%3A5432";

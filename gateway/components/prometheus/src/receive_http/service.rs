@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::{
-    blocks::http_server::Receiver, clock, entrance::PushIngest, meters, sharding::ShardRouter,
+    blocks::http_server::HttpRequestHandler, clock, meters, push_ingest::PushIngest,
+    sharding::ShardRouter,
 };
 use engine::{
     batch::{Batch, Codec, Context, Payload, Prometheus, Refusal},
     graph::ComponentContext,
     net::{
-        answer::{self, Answer},
-        share::Share,
+        reservation::RequestReservation,
+        response::{self, Answer},
     },
 };
 use http::{
@@ -46,7 +47,7 @@ const WRITTEN: [HeaderName; 3] = [
 ];
 
 #[derive(Debug)]
-pub(super) struct Service {
+pub(super) struct RemoteWriteService {
     versions: Vec<Version>,
     keeps_metadata: bool,
     entrance: PushIngest,
@@ -63,13 +64,13 @@ struct WriteOutcome {
     reason: Option<String>,
 }
 
-impl Receiver for Service {
+impl HttpRequestHandler for RemoteWriteService {
     async fn answer(&self, head: &Parts, body: Incoming) -> Answer {
         if head.uri.path() != PATH {
             return text_response(StatusCode::NOT_FOUND, format!("not found; use {PATH}"));
         }
         if head.method != Method::POST {
-            return answer::only_post();
+            return response::only_post();
         }
         let version = match version(&head.headers, &self.versions) {
             Ok(version) => version,
@@ -82,7 +83,7 @@ impl Receiver for Service {
     }
 }
 
-impl Service {
+impl RemoteWriteService {
     pub(super) fn new(
         arguments: &Arguments,
         entrance: PushIngest,
@@ -131,7 +132,7 @@ impl Service {
             payload: Payload::Prometheus(series),
         };
         let accepted = match &self.router {
-            Some(router) => answer::within(self.write_timeout, router.submit(batch)).await?,
+            Some(router) => response::within(self.write_timeout, router.submit(batch)).await?,
             None => self.entrance.submit(batch).await?,
         };
         self.forwarded.inc_by(outcome.written.items());
@@ -148,10 +149,10 @@ impl Service {
         &self,
         version: Version,
         body: Bytes,
-        share: &mut Share,
+        share: &mut RequestReservation,
     ) -> Result<(Accepted, Prometheus), Refusal> {
         let inflated = Codec::Snappy
-            .inflate(&body, PLAIN_BYTES_MAX, &mut |bytes| share.take(bytes))
+            .inflate(&body, PLAIN_BYTES_MAX, &mut |bytes| share.try_grow(bytes))
             .map_err(|error| share.undo(&error))?;
         let plain = inflated.bytes;
         let mut accepted = accept(version, &plain, &Budget::default())
@@ -256,7 +257,7 @@ fn version(headers: &HeaderMap, accepted: &[Version]) -> Result<Version, String>
 
 /// Converts a refusal to a response. Prometheus drops data on any 4xx status, including 429.
 fn refuse(refusal: &Refusal) -> Answer {
-    let mut answer = answer::refuse(refusal);
+    let mut answer = response::refuse(refusal);
     if answer.status() == StatusCode::TOO_MANY_REQUESTS {
         *answer.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }
@@ -264,7 +265,7 @@ fn refuse(refusal: &Refusal) -> Answer {
 }
 
 fn text_response(status: StatusCode, text: impl Into<String>) -> Answer {
-    answer::plain(status, text.into() + "\n")
+    response::plain(status, text.into() + "\n")
 }
 
 #[cfg(test)]

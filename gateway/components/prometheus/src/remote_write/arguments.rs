@@ -21,9 +21,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use syntax::OptionalSecret;
 
 use super::{
-    super::receive_http::Message,
+    super::receive_http::ProtobufMessage,
     identity::{AzureAd, GoogleIam},
-    metrics::Sizes,
+    metrics::QueueSizes,
 };
 
 /// The arguments of `prometheus.remote_write`.
@@ -35,16 +35,16 @@ pub struct Arguments {
     pub(super) external_labels: BTreeMap<String, String>,
     /// An endpoint to send series to. Each endpoint gets all series.
     #[block(name = "endpoint")]
-    pub(super) endpoints: Vec<Endpoint>,
+    pub(super) endpoints: Vec<EndpointBlock>,
     /// Retention of queued samples.
     #[block]
-    pub(super) wal: Option<Wal>,
+    pub(super) wal: Option<WalBlock>,
 }
 
 /// An endpoint to send series to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
-pub struct Endpoint {
+pub struct EndpointBlock {
     /// The full URL. Credentials in it are used for basic authentication, unless others are set.
     #[attr]
     pub(super) url: String,
@@ -60,8 +60,8 @@ pub struct Endpoint {
     pub(super) name: String,
     /// The protobuf message: `prometheus.WriteRequest`, or `io.prometheus.write.v2.Request`, which
     /// falls back to the former if the endpoint does not support it.
-    #[attr(default = Message::V1)]
-    pub(super) protobuf_message: Message,
+    #[attr(default = ProtobufMessage::V1)]
+    pub(super) protobuf_message: ProtobufMessage,
     /// Timeout of each request.
     #[attr(default = "30s")]
     pub(super) remote_timeout: Duration,
@@ -156,7 +156,7 @@ pub struct MetadataConfig {
 /// also across restarts.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Wal {
+pub struct WalBlock {
     /// Queued samples older than this are dropped and counted. Unlimited by default (8 hours in
     /// Alloy).
     #[attr]
@@ -210,12 +210,12 @@ impl Arguments {
 
     /// The queue key of each endpoint.
     pub(super) fn keys(&self) -> Vec<String> {
-        let endpoints = self.endpoints.iter().map(Endpoint::place);
+        let endpoints = self.endpoints.iter().map(EndpointBlock::place);
         push_endpoint::keys(&endpoints.collect::<Vec<_>>())
     }
 }
 
-impl Endpoint {
+impl EndpointBlock {
     /// Its name or URL, and the settings that tell it from others with the same URL.
     fn place(&self) -> (String, String) {
         if !self.name.is_empty() {
@@ -360,8 +360,8 @@ impl QueueConfig {
         Ok(())
     }
 
-    pub(super) fn sizes(&self) -> Sizes {
-        Sizes {
+    pub(super) fn sizes(&self) -> QueueSizes {
+        QueueSizes {
             shards_max: self.max_shards,
             shards_min: self.min_shards,
             capacity: self.capacity,
@@ -422,7 +422,7 @@ impl MetadataConfig {
 const MIN_KEEPALIVE: Duration = Duration::from_secs(5 * 60);
 const MAX_KEEPALIVE: Duration = Duration::from_secs(8 * 3600);
 
-impl Wal {
+impl WalBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.truncate_frequency.is_some_and(|time| time.is_zero()) {
             return Err(ArgumentError::new("truncate_frequency", "must not be 0"));
@@ -442,7 +442,7 @@ mod tests {
 
     use super::*;
 
-    fn endpoint(text: &str) -> Result<Endpoint, String> {
+    fn endpoint(text: &str) -> Result<EndpointBlock, String> {
         decode(&format!("url = \"http://mimir/push\"\n{text}"))
     }
 
@@ -456,7 +456,7 @@ mod tests {
         let text = "url = \"http://mimir/push\"\nheaders = {\"Content-Type\" = \"x\"}";
         let expected = "headers has \"Content-Type\", which has no effect: the remote write protocol sets \
              it";
-        assert_eq!(warnings::<Endpoint>(text), [expected]);
+        assert_eq!(warnings::<EndpointBlock>(text), [expected]);
     }
 
     #[test]

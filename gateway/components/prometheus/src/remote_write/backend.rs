@@ -18,8 +18,8 @@ use engine::{
         classify::remote_write::{Answer, Judgement},
     },
     graph::ComponentError,
-    net::{client::Body, tenant::TENANT_HEADER},
-    relabel::Rules,
+    net::{client::PooledBody, tenant::TENANT_HEADER},
+    relabel::RelabelRules,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request as HttpRequest, Uri, header};
 use http_body_util::BodyExt;
@@ -27,9 +27,9 @@ use protos::prometheus::{Parts, SeriesWriter, Translator, Version, Written, meta
 use tokio::time::{Instant, timeout};
 
 use super::{
-    arguments::Endpoint,
+    arguments::EndpointBlock,
     backlog_rules::{BacklogRules, RELABELLED, relabel},
-    identity::Identity,
+    identity::CloudIdentity,
     metrics::{CUSTOM_BUCKETS, EndpointMetrics, raise},
     outgoing::earliest,
 };
@@ -44,7 +44,7 @@ const FALLBACK: Duration = Duration::from_secs(3600);
 const VERSION: HeaderName = HeaderName::from_static("x-prometheus-remote-write-version");
 
 /// A remote write endpoint.
-pub(super) struct Backend {
+pub(super) struct RemoteWriteBackend {
     client: HttpClient,
     url: Uri,
     /// Why the URL is invalid, if it is.
@@ -59,7 +59,7 @@ pub(super) struct Backend {
     fallback: Mutex<Option<Instant>>,
     retries_429: bool,
     age_max: Option<Duration>,
-    identity: Option<Identity>,
+    identity: Option<CloudIdentity>,
     rules: BacklogRules,
     meters: EndpointMetrics,
 }
@@ -79,13 +79,13 @@ struct EncodedRequest {
     relabelled: u64,
 }
 
-impl Backend {
+impl RemoteWriteBackend {
     /// Creates the client without connecting.
     ///
     /// # Errors
     /// Returns a message that names the invalid argument or file.
     pub(super) fn new(
-        endpoint: &Endpoint,
+        endpoint: &EndpointBlock,
         rules: BacklogRules,
         meters: EndpointMetrics,
     ) -> Result<Self, ComponentError> {
@@ -112,7 +112,7 @@ impl Backend {
             fallback: Mutex::default(),
             retries_429: endpoint.queue_config.retry_on_http_429,
             age_max: Some(age).filter(|age| !age.is_zero()),
-            identity: Identity::of(endpoint)?,
+            identity: CloudIdentity::of(endpoint)?,
             rules,
             meters,
         })
@@ -290,7 +290,7 @@ impl Backend {
     }
 }
 
-impl Destination for Backend {
+impl Destination for RemoteWriteBackend {
     fn send(&self, request: Request) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }
@@ -309,7 +309,7 @@ fn make(
     version: Version,
     frame: &Frame,
     since: Option<i64>,
-    rules: Option<&Rules>,
+    rules: Option<&RelabelRules>,
 ) -> Result<EncodedRequest, CodecError> {
     let mut plain = frame.codec.decompress(&frame.bytes, frame.plain_length)?;
     let mut is_as_kept = frame.codec == Codec::Snappy && version == Version::V1;
@@ -378,7 +378,7 @@ fn only(plain: &[u8], parts: Parts) -> (Bytes, Written) {
 }
 
 /// Reads a response body up to the limit. A truncated body is still useful.
-async fn read(mut body: Body) -> Bytes {
+async fn read(mut body: PooledBody) -> Bytes {
     let mut bytes = BytesMut::new();
     while bytes.len() < ANSWER_BYTES_MAX
         && let Some(Ok(frame)) = body.frame().await

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use common::blocks::rule::RuleBlock;
 use engine::{
     batch::Metadata,
-    relabel::{Rule, Rules, Scratch},
+    relabel::{RelabelRule, RelabelRules, RelabelScratch},
 };
 use protos::prometheus::{LabelSet, Parts, SeriesWriter, metadata, series};
 use xxhash_rust::xxh3::xxh3_64;
@@ -24,7 +24,7 @@ pub(super) const RELABELLED: &str = "write_relabel";
 #[derive(Clone, Debug)]
 pub(super) struct BacklogRules {
     /// Each rule with its hash.
-    rules: Vec<(String, Rule)>,
+    rules: Vec<(String, RelabelRule)>,
     applied: Metadata,
 }
 
@@ -34,7 +34,7 @@ impl BacklogRules {
             let rule = block.compile().map_err(|error| format!("rule: {error}"))?;
             Ok((hash(block), rule))
         };
-        let rules: Vec<(String, Rule)> =
+        let rules: Vec<(String, RelabelRule)> =
             blocks.iter().map(compile).collect::<Result<_, String>>()?;
         let hashes: Vec<&str> = rules.iter().map(|(hash, _)| hash.as_str()).collect();
         let applied = Metadata::new([(APPLIED_RULES.to_owned(), hashes.join(","))]);
@@ -47,19 +47,20 @@ impl BacklogRules {
     }
 
     /// The rules that a record with this metadata has not passed, if there are any.
-    pub(super) fn missing(&self, record: &Metadata) -> Option<Rules> {
+    pub(super) fn missing(&self, record: &Metadata) -> Option<RelabelRules> {
         let applied = record.values(APPLIED_RULES).next()?;
         let is_missing =
-            |(hash, _): &&(String, Rule)| applied.split(',').all(|other| other != hash);
+            |(hash, _): &&(String, RelabelRule)| applied.split(',').all(|other| other != hash);
         let missing = self.rules.iter().filter(is_missing);
-        let missing: Vec<Rule> = missing.map(|(_, rule)| rule.clone()).collect();
-        (!missing.is_empty()).then(|| Rules::new(missing))
+        let missing: Vec<RelabelRule> = missing.map(|(_, rule)| rule.clone()).collect();
+        (!missing.is_empty()).then(|| RelabelRules::new(missing))
     }
 }
 
 /// Relabels a write request. Returns it with the number of samples that the rules dropped.
-pub(super) fn relabel(plain: &[u8], rules: &Rules) -> (Bytes, u64) {
-    let (mut set, mut scratch, mut labels) = (LabelSet::new(), Scratch::default(), Vec::new());
+pub(super) fn relabel(plain: &[u8], rules: &RelabelRules) -> (Bytes, u64) {
+    let (mut set, mut scratch, mut labels) =
+        (LabelSet::new(), RelabelScratch::default(), Vec::new());
     let (mut writer, mut dropped) = (SeriesWriter::new(), 0);
     for series in series(plain) {
         set.clear();
@@ -99,13 +100,13 @@ fn hash(rule: &RuleBlock) -> String {
 
 #[cfg(test)]
 mod tests {
-    use engine::relabel::Action;
+    use engine::relabel::RelabelAction;
 
     use super::*;
 
     fn keep(regex: &str) -> RuleBlock {
         RuleBlock {
-            action: Action::Keep,
+            action: RelabelAction::Keep,
             modulus: 0,
             regex: regex.to_owned(),
             replacement: "$1".to_owned(),

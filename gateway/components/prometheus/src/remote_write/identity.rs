@@ -2,13 +2,13 @@
 
 use std::time::SystemTime;
 
-use common::{azure, google, sigv4::Signer};
+use common::{azure, google, sigv4::Sigv4Signer};
 use engine::graph::ComponentError;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use syntax::Secret;
 use tokio::sync::Mutex;
 
-use super::arguments::Endpoint;
+use super::arguments::EndpointBlock;
 
 /// The Google Cloud project that is billed for a request.
 const QUOTA_PROJECT: HeaderName = HeaderName::from_static("x-goog-user-project");
@@ -22,8 +22,8 @@ const GOOGLE_SCOPE: &str = "https://www.googleapis.com/auth/monitoring.write";
 #[arguments(validate = Self::check)]
 pub(super) struct AzureAd {
     /// The Azure cloud.
-    #[attr(default = Cloud::Public)]
-    cloud: Cloud,
+    #[attr(default = AzureCloud::Public)]
+    cloud: AzureCloud,
     /// The scope of the token. Defaults to that of Azure Monitor in the cloud.
     #[attr(default)]
     scope: String,
@@ -37,7 +37,7 @@ pub(super) struct AzureAd {
     /// `AZURE_CLIENT_SECRET` or `AZURE_FEDERATED_TOKEN_FILE`, and otherwise with the managed
     /// identity.
     #[block]
-    sdk: Option<Sdk>,
+    sdk: Option<SdkBlock>,
     /// Authenticates with the pod's workload identity.
     #[block]
     workload_identity: Option<WorkloadIdentity>,
@@ -45,7 +45,7 @@ pub(super) struct AzureAd {
 
 /// An Azure cloud.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cloud {
+pub(super) enum AzureCloud {
     /// The public cloud.
     #[keyword("AzurePublic")]
     Public,
@@ -81,7 +81,7 @@ pub(super) struct OAuth {
 
 /// Authenticates with credentials from environment variables.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Sdk {
+pub(super) struct SdkBlock {
     /// The Entra tenant, if `AZURE_TENANT_ID` is not set.
     #[attr(default)]
     tenant_id: String,
@@ -128,20 +128,20 @@ impl AzureAd {
         }
     }
 
-    fn identity(&self) -> azure::Identity {
+    fn identity(&self) -> azure::AzureIdentity {
         if let Some(machine) = &self.managed_identity {
             let client = machine.client_id.clone();
-            return azure::Identity::Machine { client };
+            return azure::AzureIdentity::Machine { client };
         }
         if let Some(application) = &self.oauth {
-            return azure::Identity::Application {
+            return azure::AzureIdentity::Application {
                 tenant: application.tenant_id.clone(),
                 client: application.client_id.clone(),
                 secret: application.client_secret.clone(),
             };
         }
         if let Some(pod) = &self.workload_identity {
-            return azure::Identity::Pod {
+            return azure::AzureIdentity::Pod {
                 tenant: pod.tenant_id.clone(),
                 client: pod.client_id.clone(),
                 file: pod.token_file_path.clone(),
@@ -149,18 +149,18 @@ impl AzureAd {
         }
         let tenant = self.sdk.as_ref().map(|sdk| sdk.tenant_id.clone());
         let tenant = tenant.unwrap_or_default();
-        azure::Identity::Environment { tenant }
+        azure::AzureIdentity::Environment { tenant }
     }
 
-    fn bank(&self) -> Result<azure::TokenSource, ComponentError> {
+    fn bank(&self) -> Result<azure::AzureTokenSource, ComponentError> {
         // Azure Monitor's resource name ends in a slash.
         let (authority, monitor) = match self.cloud {
-            Cloud::Public => (azure::AUTHORITY, "https://monitor.azure.com//.default"),
-            Cloud::Government => (
+            AzureCloud::Public => (azure::AUTHORITY, "https://monitor.azure.com//.default"),
+            AzureCloud::Government => (
                 "https://login.microsoftonline.us",
                 "https://monitor.azure.us//.default",
             ),
-            Cloud::China => (
+            AzureCloud::China => (
                 "https://login.chinacloudapi.cn",
                 "https://monitor.azure.cn//.default",
             ),
@@ -169,7 +169,7 @@ impl AzureAd {
             "" => monitor,
             scope => scope,
         };
-        Ok(azure::TokenSource::new(
+        Ok(azure::AzureTokenSource::new(
             self.identity(),
             authority,
             &[scope.to_owned()],
@@ -178,9 +178,9 @@ impl AzureAd {
 }
 
 /// The cloud credentials of an endpoint.
-pub(super) enum Identity {
-    Aws(Signer),
-    Azure(azure::TokenSource, CachedHeaders),
+pub(super) enum CloudIdentity {
+    Aws(Sigv4Signer),
+    Azure(azure::AzureTokenSource, CachedHeaders),
     Google(google::TokenSource, CachedHeaders),
 }
 
@@ -188,14 +188,14 @@ pub(super) enum Identity {
 /// refresh.
 type CachedHeaders = Mutex<Option<(HeaderMap, SystemTime, SystemTime)>>;
 
-impl Identity {
+impl CloudIdentity {
     /// The endpoint's cloud credentials, if it has any.
     ///
     /// # Errors
     /// Fails if they are incomplete.
-    pub(super) fn of(endpoint: &Endpoint) -> Result<Option<Self>, String> {
+    pub(super) fn of(endpoint: &EndpointBlock) -> Result<Option<Self>, String> {
         if let Some(sigv4) = &endpoint.sigv4 {
-            return Signer::new(sigv4).map(Self::Aws).map(Some);
+            return Sigv4Signer::new(sigv4).map(Self::Aws).map(Some);
         }
         if let Some(azuread) = &endpoint.azuread {
             let bank = azuread.bank().map_err(|why| format!("azuread: {why}"))?;
@@ -230,7 +230,7 @@ impl Identity {
         {
             return Ok(headers.clone());
         }
-        match (self.ask().await, &*kept) {
+        match (self.fetch_token().await, &*kept) {
             (Ok((headers, until)), _) => {
                 let renewal = now + until.duration_since(now).unwrap_or_default() / 2;
                 *kept = Some((headers.clone(), renewal, until));
@@ -242,7 +242,7 @@ impl Identity {
     }
 
     /// Fetches a new token, and returns its headers and expiry time.
-    async fn ask(&self) -> Result<(HeaderMap, SystemTime), ComponentError> {
+    async fn fetch_token(&self) -> Result<(HeaderMap, SystemTime), ComponentError> {
         match self {
             Self::Aws(_) => Ok((HeaderMap::new(), SystemTime::now())),
             Self::Azure(bank, _) => {
@@ -300,7 +300,7 @@ mod tests {
         tokio::spawn(async move { server.await });
         let bank =
             google::TokenSource::new(|name| (name == "GCE_METADATA_HOST").then(|| address.clone()));
-        let identity = Identity::Google(bank.unwrap(), CachedHeaders::default());
+        let identity = CloudIdentity::Google(bank.unwrap(), CachedHeaders::default());
         let url = Uri::from_static("http://mimir/push");
         for expected in ["Bearer t1", "Bearer t2", "Bearer t2"] {
             let headers = identity.headers(&url, b"").await.unwrap();

@@ -110,7 +110,7 @@ pub(super) struct EndpointMetrics {
 
 /// The configured queue sizes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sizes {
+pub(super) struct QueueSizes {
     pub(super) shards_max: u64,
     pub(super) shards_min: u64,
     pub(super) capacity: u64,
@@ -118,7 +118,7 @@ pub(super) struct Sizes {
 }
 
 impl EndpointMetrics {
-    pub(super) fn new(ctx: &ComponentContext, name: &str, url: &str, sizes: Sizes) -> Self {
+    pub(super) fn new(ctx: &ComponentContext, name: &str, url: &str, sizes: QueueSizes) -> Self {
         let metrics = ctx.services().metrics();
         let labels = EndpointLabels {
             component_id: ctx.id().to_string(),
@@ -207,7 +207,7 @@ impl EndpointMetrics {
         meters
     }
 
-    fn set(&self, sizes: Sizes) {
+    fn set(&self, sizes: QueueSizes) {
         let number = |value| i64::try_from(value).unwrap_or(i64::MAX);
         self.shards_max.set(number(sizes.shards_max));
         self.shards_min.set(number(sizes.shards_min));
@@ -216,7 +216,7 @@ impl EndpointMetrics {
     }
 
     /// Updates the metrics from the counters of the endpoint's queues.
-    pub(super) fn look<'a>(&self, queues: impl Iterator<Item = &'a wal::QueueStats>) {
+    pub(super) fn observe<'a>(&self, queues: impl Iterator<Item = &'a wal::QueueStats>) {
         let (mut pending, mut failed) = (0, 0);
         let mut given_up: BTreeMap<&str, u64> = BTreeMap::new();
         for queue in queues {
@@ -340,7 +340,7 @@ impl InputMetrics {
 
     /// Marks the series of a request as active, and returns its newest timestamp in Unix
     /// milliseconds.
-    pub(super) fn look(&self, body: &[u8]) -> Option<i64> {
+    pub(super) fn observe(&self, body: &[u8]) -> Option<i64> {
         let mut latest = None;
         for series in series(body) {
             self.active.note(xxh64(series.labels().encoded(), 0));

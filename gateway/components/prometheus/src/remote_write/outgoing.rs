@@ -13,7 +13,7 @@ use common::{blocks::rule, clock};
 use engine::{
     batch::{Codec, Prometheus},
     graph::ComponentError,
-    relabel::{Rules, Scratch},
+    relabel::{RelabelRules, RelabelScratch},
 };
 use protos::prometheus::{
     HistogramView, LabelSet, Labels, Metadata, Parts, SeriesView, SeriesWriter, Version,
@@ -21,7 +21,7 @@ use protos::prometheus::{
 };
 use tokio::time::Instant;
 
-use super::arguments::{Arguments, Endpoint, MetadataConfig};
+use super::arguments::{Arguments, EndpointBlock, MetadataConfig};
 
 /// The most metric families whose last metadata time is tracked. Above it the times are cleared, to
 /// bound memory.
@@ -31,7 +31,7 @@ const FAMILIES_MAX: usize = 100_000;
 #[derive(Debug)]
 pub(super) struct SeriesEncoder {
     options: EncodingOptions,
-    scratch: Mutex<Buffers>,
+    scratch: Mutex<EncodeBuffers>,
     /// When the metadata of each family was last sent.
     described: Mutex<HashMap<Box<str>, Instant>>,
 }
@@ -41,7 +41,7 @@ pub(super) struct SeriesEncoder {
 pub(super) struct EncodingOptions {
     /// The external labels, sorted by name.
     external: Vec<(String, String)>,
-    rules: Rules,
+    rules: RelabelRules,
     exemplars: bool,
     histograms: bool,
     age_max: Option<Duration>,
@@ -52,9 +52,9 @@ pub(super) struct EncodingOptions {
 
 /// Buffers that are reused between requests.
 #[derive(Debug, Default)]
-struct Buffers {
+struct EncodeBuffers {
     set: LabelSet,
-    rules: Scratch,
+    rules: RelabelScratch,
     labels: Vec<u8>,
 }
 
@@ -82,7 +82,10 @@ impl EncodingOptions {
     ///
     /// # Errors
     /// Fails if a relabelling rule is invalid.
-    pub(super) fn new(arguments: &Arguments, endpoint: &Endpoint) -> Result<Self, ComponentError> {
+    pub(super) fn new(
+        arguments: &Arguments,
+        endpoint: &EndpointBlock,
+    ) -> Result<Self, ComponentError> {
         let labels = arguments.external_labels.iter();
         let age = endpoint.queue_config.sample_age_limit;
         Ok(Self {
@@ -150,7 +153,7 @@ impl SeriesEncoder {
             earliest: options.age_max.map_or(i64::MIN, earliest),
         };
         let mut made = PreparedRequests::default();
-        let mut pieces = Pieces::new(options, described);
+        let mut pieces = RequestSplitter::new(options, described);
         let mut memory = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
         for series in series(received.body()) {
             if !self.relabel(series, &mut memory) {
@@ -177,8 +180,8 @@ impl SeriesEncoder {
     }
 
     /// Encodes the relabelled labels of a series, and returns false if it is dropped.
-    fn relabel(&self, series: SeriesView<'_>, memory: &mut Buffers) -> bool {
-        let Buffers { set, rules, labels } = memory;
+    fn relabel(&self, series: SeriesView<'_>, memory: &mut EncodeBuffers) -> bool {
+        let EncodeBuffers { set, rules, labels } = memory;
         labels.clear();
         let options = &self.options;
         if options.rules.is_empty() {
@@ -236,7 +239,7 @@ impl SeriesEncoder {
 }
 
 /// Splits series into requests of at most `items_max` samples. A larger series stays whole.
-struct Pieces<'w, 'a> {
+struct RequestSplitter<'w, 'a> {
     options: &'w EncodingOptions,
     writer: SeriesWriter,
     done: Vec<Prometheus>,
@@ -246,7 +249,7 @@ struct Pieces<'w, 'a> {
     said: HashSet<&'a str>,
 }
 
-impl<'w, 'a> Pieces<'w, 'a> {
+impl<'w, 'a> RequestSplitter<'w, 'a> {
     fn new(options: &'w EncodingOptions, described: Vec<Metadata<'a>>) -> Self {
         let mut pieces = Self {
             options,

@@ -41,7 +41,7 @@ pub(super) struct CacheFullError;
 
 /// The series cache of one target.
 #[derive(Debug, Default)]
-pub(super) struct Cache {
+pub(super) struct SeriesCache {
     /// The buffer. While compressed, it holds only the tail that follows the compressed prefix.
     text: Vec<u8>,
     /// The compressed prefix of the buffer. It is kept while the prefix is unchanged, to avoid
@@ -50,7 +50,7 @@ pub(super) struct Cache {
     /// Uncompressed length of that prefix.
     packed_text: usize,
     is_resting: bool,
-    entries: Vec<Entry>,
+    entries: Vec<CacheEntry>,
     /// Covers either all entries or none.
     index: HashTable<u32>,
     /// Whether the cache was filled before this scrape, and whether this scrape has used the index.
@@ -66,7 +66,7 @@ pub(super) struct Cache {
 
 /// A cached series.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Entry {
+pub(super) struct CacheEntry {
     at: u32,
     raw_len: u32,
     labels_len: u32,
@@ -82,14 +82,14 @@ pub(super) struct Entry {
     pub(super) histogram: bool,
 }
 
-impl Entry {
+impl CacheEntry {
     /// Whether relabeling drops the series, which leaves it without labels.
     pub(super) fn is_dropped(&self) -> bool {
         self.labels_len == 0
     }
 }
 
-impl Cache {
+impl SeriesCache {
     /// Prepares for a new scrape.
     pub(super) fn rewind(&mut self) {
         self.wake();
@@ -192,7 +192,7 @@ impl Cache {
         make_room(&mut self.text, raw.len() + labels.len());
         make_room(&mut self.entries, 1);
         let place = self.entries.len() as u32;
-        self.entries.push(Entry {
+        self.entries.push(CacheEntry {
             at: self.text.len() as u32,
             raw_len: raw.len() as u32,
             labels_len: labels.len() as u32,
@@ -236,18 +236,18 @@ impl Cache {
 
     /// The entry at an index.
     #[inline]
-    pub(super) fn entry(&mut self, place: u32) -> &mut Entry {
+    pub(super) fn entry(&mut self, place: u32) -> &mut CacheEntry {
         &mut self.entries[place as usize]
     }
 
     /// All entries.
-    pub(super) fn entries(&mut self) -> impl Iterator<Item = &mut Entry> {
+    pub(super) fn entries(&mut self) -> impl Iterator<Item = &mut CacheEntry> {
         self.entries.iter_mut()
     }
 
     /// The encoded labels of a series.
     #[inline]
-    pub(super) fn labels(&self, entry: &Entry) -> &[u8] {
+    pub(super) fn labels(&self, entry: &CacheEntry) -> &[u8] {
         let start = entry.at as usize + entry.raw_len as usize;
         &self.text[start..start + entry.labels_len as usize]
     }
@@ -280,7 +280,7 @@ impl Cache {
         gone.into_iter().map(|(_, series)| series).collect()
     }
 
-    fn raw(&self, entry: &Entry) -> &[u8] {
+    fn raw(&self, entry: &CacheEntry) -> &[u8] {
         raw(&self.text, entry)
     }
 
@@ -316,7 +316,7 @@ impl Cache {
             let bytes = entry.raw_len as usize + entry.labels_len as usize;
             let at = self.text.len() as u32;
             self.text.extend_from_slice(&text[start..start + bytes]);
-            self.entries.push(Entry {
+            self.entries.push(CacheEntry {
                 at,
                 next: NONE,
                 ..entry
@@ -336,7 +336,7 @@ fn make_room<T>(vector: &mut Vec<T>, more: usize) {
     }
 }
 
-fn raw<'t>(text: &'t [u8], entry: &Entry) -> &'t [u8] {
+fn raw<'t>(text: &'t [u8], entry: &CacheEntry) -> &'t [u8] {
     let start = entry.at as usize;
     &text[start..start + entry.raw_len as usize]
 }
@@ -345,7 +345,7 @@ fn raw<'t>(text: &'t [u8], entry: &Entry) -> &'t [u8] {
 mod tests {
     use super::*;
 
-    fn insert(cache: &mut Cache, raw: &str) -> u32 {
+    fn insert(cache: &mut SeriesCache, raw: &str) -> u32 {
         assert_eq!(cache.find(raw.as_bytes()), None);
         cache
             .insert(raw.as_bytes(), format!("labels of {raw}").as_bytes())
@@ -354,7 +354,7 @@ mod tests {
 
     #[test]
     fn finds_series_in_any_order_and_predicts_the_next() {
-        let mut cache = Cache::default();
+        let mut cache = SeriesCache::default();
         assert_eq!(cache.expected(), b"");
         let places = ["a", "b", "c"].map(|raw| insert(&mut cache, raw));
         cache.rewind();
@@ -379,7 +379,7 @@ mod tests {
 
     #[test]
     fn index_is_kept_only_when_order_changes() {
-        let mut cache = Cache::default();
+        let mut cache = SeriesCache::default();
         for (answer, indexed) in [
             ("ab", 0),
             ("ab", 0),
@@ -400,7 +400,7 @@ mod tests {
 
     #[test]
     fn buffer_is_compressed_between_scrapes() {
-        let mut cache = Cache::default();
+        let mut cache = SeriesCache::default();
         let mut known = Vec::new();
         for more in [1, 1000, 0, 10, 10, 1000] {
             cache.rewind();
@@ -425,7 +425,7 @@ mod tests {
 
     #[test]
     fn compacts_when_many_series_are_stale() {
-        let mut cache = Cache::default();
+        let mut cache = SeriesCache::default();
         for number in 0..1000 {
             let place = insert(&mut cache, &format!("series {number}"));
             cache.entry(place).seen = if number % 2 == 0 { 2 } else { 1 };

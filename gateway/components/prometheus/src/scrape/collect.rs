@@ -5,7 +5,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use engine::relabel::{Rules, Scratch};
+use engine::relabel::{RelabelRules, RelabelScratch};
 use protos::prometheus::{
     LabelSet, MetricKind, NAME, STALE_HISTOGRAM, STALE_NAN, SeriesWriter, Written,
     exposition::{Entry, Exemplar, Sample, Series},
@@ -15,10 +15,10 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{
     super::AHEAD_MILLISECONDS,
-    cache::{Cache, NEVER},
+    cache::{NEVER, SeriesCache},
     classic::ClassicHistograms,
     families::{MetadataInterner, TargetMetadata},
-    limits::{Exceeded, Limits, ScrapeError},
+    limits::{ExceededLimit, ScrapeError, ScrapeLimits},
     staleness_handoff::ActiveSeries,
     starts::{PendingSample, StartTimestamps},
 };
@@ -32,14 +32,14 @@ const GROWTH: usize = 8;
 
 /// Settings for processing the series of a target.
 #[derive(Clone, Debug)]
-pub(super) struct Settings {
+pub(super) struct CollectorSettings {
     /// Target labels added to each series.
     pub(super) target: Arc<[(String, String)]>,
     /// All labels of the target, including those that start with `__`, sorted.
     pub(super) discovered: Arc<[(String, String)]>,
     pub(super) honor_labels: bool,
     /// Relabel rules for scraped series. They do not apply to the report series.
-    pub(super) rules: Rules,
+    pub(super) rules: RelabelRules,
     /// Whether to forward metric metadata.
     pub(super) honor_metadata: bool,
     /// Whether to add type and unit labels.
@@ -54,15 +54,15 @@ pub(super) struct Settings {
     pub(super) honor_timestamps: bool,
     /// Whether series with explicit timestamps get staleness markers.
     pub(super) track_timestamps: bool,
-    pub(super) limits: Limits,
+    pub(super) limits: ScrapeLimits,
     pub(super) families: Arc<MetadataInterner>,
 }
 
 /// Processes the successive scrapes of one target.
 #[derive(Debug)]
-pub(crate) struct Collector {
-    settings: Settings,
-    cache: Cache,
+pub(crate) struct ScrapeCollector {
+    settings: CollectorSettings,
+    cache: SeriesCache,
     writer: SeriesWriter,
     /// Output size of the previous scrape, used to size the next buffer.
     written_bytes: usize,
@@ -75,7 +75,7 @@ pub(crate) struct Collector {
     counts: ScrapeCounts,
     set: LabelSet,
     scratch: Vec<u8>,
-    relabelling: Scratch,
+    relabelling: RelabelScratch,
     /// Timestamp and hash of each series' last exemplar. Targets repeat exemplars in every scrape.
     exemplars: HashMap<u32, (i64, u64)>,
     /// Encoded labels of the report series, by metric name.
@@ -113,7 +113,7 @@ pub(super) struct ScrapeCounts {
 
 /// Values for the report series.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Report {
+pub(super) struct ScrapeReport {
     pub(super) is_up: bool,
     pub(super) seconds: f64,
     /// Set if `extra_metrics` is enabled.
@@ -129,11 +129,11 @@ pub(super) struct ExtraMetrics {
     pub(super) body_bytes: f64,
 }
 
-impl Collector {
-    pub(super) fn new(settings: Settings) -> Self {
+impl ScrapeCollector {
+    pub(super) fn new(settings: CollectorSettings) -> Self {
         Self {
             settings,
-            cache: Cache::default(),
+            cache: SeriesCache::default(),
             writer: SeriesWriter::new(),
             written_bytes: 0,
             scrape: 0,
@@ -142,7 +142,7 @@ impl Collector {
             counts: ScrapeCounts::default(),
             set: LabelSet::new(),
             scratch: Vec::new(),
-            relabelling: Scratch::default(),
+            relabelling: RelabelScratch::default(),
             exemplars: HashMap::new(),
             reports: HashMap::new(),
             known: TargetMetadata::default(),
@@ -169,8 +169,8 @@ impl Collector {
     }
 
     /// Whether `settings` produce the same series labels as the current ones.
-    pub(super) fn writes_as(&self, settings: &Settings) -> bool {
-        let key = |settings: &Settings| {
+    pub(super) fn writes_as(&self, settings: &CollectorSettings) -> bool {
+        let key = |settings: &CollectorSettings| {
             (
                 settings.honor_labels,
                 settings.type_labels,
@@ -183,7 +183,7 @@ impl Collector {
     }
 
     /// Continues with new settings.
-    pub(super) fn resume(mut self, settings: Settings) -> Self {
+    pub(super) fn resume(mut self, settings: CollectorSettings) -> Self {
         if !settings.limits.bound_labels_as(&self.settings.limits) {
             // Cached labels must be validated again, but their series still need staleness markers.
             let mut collector = Self::new(settings);
@@ -236,12 +236,12 @@ impl Collector {
     ///
     /// # Errors
     /// Fails if a limit is exceeded or a series has duplicate label names.
-    pub(super) fn take(&mut self, entry: &Entry<'_>) -> Result<(), ScrapeError> {
+    pub(super) fn add_entry(&mut self, entry: &Entry<'_>) -> Result<(), ScrapeError> {
         match entry {
             Entry::Sample(sample) => self.sample(sample),
             Entry::Histogram(histogram) => self.histogram(histogram),
             Entry::Help { .. } | Entry::Kind { .. } | Entry::Unit { .. } => {
-                if self.known.take(entry) {
+                if self.known.add_entry(entry) {
                     self.origin = None;
                 }
                 self.end_classic()?;
@@ -380,7 +380,7 @@ impl Collector {
         let limit = self.settings.limits.samples;
         if limit > 0 && relabelled - duplicate - ahead > limit {
             return Err(ScrapeError::over(
-                Exceeded::Samples,
+                ExceededLimit::Samples,
                 format!("sample limit exceeded: sample_limit = {limit}"),
             ));
         }
@@ -529,7 +529,7 @@ impl Collector {
     }
 
     /// Writes the report series, such as `up`.
-    pub(super) fn report(&mut self, report: &Report, counts: &ScrapeCounts) {
+    pub(super) fn report(&mut self, report: &ScrapeReport, counts: &ScrapeCounts) {
         let mut series = vec![
             ("up", f64::from(u8::from(report.is_up))),
             ("scrape_duration_seconds", report.seconds),

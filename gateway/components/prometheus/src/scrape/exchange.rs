@@ -11,9 +11,9 @@ use http_body_util::BodyExt;
 use protos::prometheus::exposition::{Options, Parser};
 
 use super::{
-    collect::Collector,
-    limits::{Exceeded, ScrapeError},
-    protocol::{Protocol, format, is_gzip},
+    collect::ScrapeCollector,
+    limits::{ExceededLimit, ScrapeError},
+    protocol::{ScrapeProtocol, format, is_gzip},
 };
 
 /// Compressed bytes to inflate at a time before checking limits. They expand at most 1000-fold.
@@ -28,17 +28,17 @@ const WRITTEN_BYTES_MAX: usize = 512 << 20;
 
 /// Request settings shared by all targets of a job.
 #[derive(Debug)]
-pub(super) struct Exchange {
+pub(super) struct ScrapeClient {
     pub(super) client: HttpClient,
     pub(super) metrics_endpoints: MetricsEndpoints,
     pub(super) headers: HeaderMap,
-    pub(super) fallback: Protocol,
+    pub(super) fallback: ScrapeProtocol,
     pub(super) options: Options,
     /// Maximum response size. 0 means no limit.
     pub(super) body_bytes_max: u64,
 }
 
-impl Exchange {
+impl ScrapeClient {
     /// Scrapes a target and feeds the response to `collector`.
     ///
     /// # Errors
@@ -46,7 +46,7 @@ impl Exchange {
     pub(super) async fn scrape(
         &self,
         target: &Resolved,
-        collector: &mut Collector,
+        collector: &mut ScrapeCollector,
     ) -> Result<(), ScrapeError> {
         let mut headers = self.headers.clone();
         // Lets multi-target exporters time out before the scrape does.
@@ -55,7 +55,7 @@ impl Exchange {
             headers.insert(TIMEOUT_HEADER, value);
         }
         if target.is_in_process() {
-            return self.look(target, &headers, collector).await;
+            return self.scrape_in_process(target, &headers, collector).await;
         }
         let response = self.client.get(&target.url, &headers).await;
         let response = response.map_err(|error| error.to_string())?;
@@ -69,7 +69,7 @@ impl Exchange {
                 .unwrap_or_default()
         };
         let format = format(text(header::CONTENT_TYPE), self.fallback)?;
-        let mut reader = Reader {
+        let mut reader = ResponseReader {
             parser: Parser::new(format, self.options),
             bytes_max: self.body_bytes_max,
         };
@@ -81,38 +81,38 @@ impl Exchange {
                 frame.map_err(|error| format!("failed to read the response body: {error}"))?;
             if let Ok(data) = frame.into_data() {
                 match &mut inflater {
-                    None => reader.take(&data, collector)?,
+                    None => reader.parse_chunk(&data, collector)?,
                     Some(inflater) => inflate(inflater, &data, &mut reader, collector)?,
                 }
             }
         }
         if let Some(mut inflater) = inflater {
             inflater.try_finish().map_err(broken)?;
-            reader.take(inflater.get_ref(), collector)?;
+            reader.parse_chunk(inflater.get_ref(), collector)?;
         }
         reader.parser.finish();
         reader.drain(collector)
     }
 }
 
-impl Exchange {
+impl ScrapeClient {
     /// Scrapes an in-process exporter.
-    async fn look(
+    async fn scrape_in_process(
         &self,
         target: &Resolved,
         headers: &HeaderMap,
-        collector: &mut Collector,
+        collector: &mut ScrapeCollector,
     ) -> Result<(), ScrapeError> {
-        let shown = self.metrics_endpoints.look(&target.url, headers);
+        let shown = self.metrics_endpoints.scrape(&target.url, headers);
         let exhibit = shown
             .ok_or_else(|| "no component serves metrics at this path".to_owned())?
             .await?;
-        let mut reader = Reader {
+        let mut reader = ResponseReader {
             parser: Parser::new(format(exhibit.content_type, self.fallback)?, self.options),
             bytes_max: self.body_bytes_max,
         };
         for piece in exhibit.body.chunks(PIECE_BYTES) {
-            reader.take(piece, collector)?;
+            reader.parse_chunk(piece, collector)?;
         }
         reader.parser.finish();
         reader.drain(collector)
@@ -126,31 +126,35 @@ fn broken(error: std::io::Error) -> ScrapeError {
 fn inflate(
     inflater: &mut MultiGzDecoder<Vec<u8>>,
     data: &Bytes,
-    reader: &mut Reader,
-    collector: &mut Collector,
+    reader: &mut ResponseReader,
+    collector: &mut ScrapeCollector,
 ) -> Result<(), ScrapeError> {
     for piece in data.chunks(INFLATE_BYTES) {
         inflater.write_all(piece).map_err(broken)?;
         inflater.flush().map_err(broken)?;
-        reader.take(inflater.get_ref(), collector)?;
+        reader.parse_chunk(inflater.get_ref(), collector)?;
         inflater.get_mut().clear();
     }
     Ok(())
 }
 
 /// Parses a response incrementally.
-struct Reader {
+struct ResponseReader {
     parser: Parser,
     bytes_max: u64,
 }
 
-impl Reader {
-    fn take(&mut self, plain: &[u8], collector: &mut Collector) -> Result<(), ScrapeError> {
+impl ResponseReader {
+    fn parse_chunk(
+        &mut self,
+        plain: &[u8],
+        collector: &mut ScrapeCollector,
+    ) -> Result<(), ScrapeError> {
         let bytes = collector.count_bytes(plain.len());
         if self.bytes_max > 0 && bytes > self.bytes_max {
             let limit = self.bytes_max;
             return Err(ScrapeError::over(
-                Exceeded::Body,
+                ExceededLimit::Body,
                 format!("response is larger than body_size_limit = {limit}"),
             ));
         }
@@ -158,17 +162,17 @@ impl Reader {
         self.drain(collector)
     }
 
-    fn drain(&mut self, collector: &mut Collector) -> Result<(), ScrapeError> {
+    fn drain(&mut self, collector: &mut ScrapeCollector) -> Result<(), ScrapeError> {
         loop {
             let next = self.parser.next_expecting(collector.expected());
             let Some(entry) = next.map_err(|error| error.to_string())? else {
                 break;
             };
-            collector.take(&entry)?;
+            collector.add_entry(&entry)?;
         }
         if collector.written_bytes() > WRITTEN_BYTES_MAX {
             return Err(ScrapeError::over(
-                Exceeded::Body,
+                ExceededLimit::Body,
                 format!(
                     "scraped series exceed {WRITTEN_BYTES_MAX} bytes: set sample_limit or \
                      body_size_limit"

@@ -72,7 +72,7 @@ impl TargetMetadata {
     }
 
     /// Records a metadata entry. Returns whether the metadata changed.
-    pub(super) fn take(&mut self, entry: &Entry<'_>) -> bool {
+    pub(super) fn add_entry(&mut self, entry: &Entry<'_>) -> bool {
         match entry {
             Entry::Kind { family, kind } => {
                 self.switch_family(*family);

@@ -6,7 +6,7 @@ use common::{
     blocks::http_client::HttpClient,
     clock,
     scrape::{
-        outlet::Outlet,
+        output::ScrapeOutput,
         schedule::{self, Scraper},
         target::Resolved,
     },
@@ -16,7 +16,7 @@ use engine::{
     batch::{Batch, Context, Origin, Payload, Prometheus},
     cluster::PeerRequest,
     graph::{ComponentContext, ComponentError},
-    relabel::Rules,
+    relabel::RelabelRules,
 };
 use http::{HeaderMap, HeaderValue, header};
 use protos::prometheus::{Written, exposition::Options};
@@ -25,10 +25,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Arguments,
-    collect::{Collector, ExtraMetrics, Report, Settings},
-    exchange::Exchange,
+    collect::{CollectorSettings, ExtraMetrics, ScrapeCollector, ScrapeReport},
+    exchange::ScrapeClient,
     failures::FailureLog,
-    limits::{Exceeded, ScrapeError},
+    limits::{ExceededLimit, ScrapeError},
     metrics::ScrapeMetrics,
     protocol, staleness_handoff,
 };
@@ -38,11 +38,11 @@ use crate::fanout;
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Per-target collectors, which survive a reload of the component.
-pub(crate) type Pool = schedule::Pool<Collector>;
+pub(crate) type Pool = schedule::Pool<ScrapeCollector>;
 
 /// State that survives a reload of the component.
 #[derive(Debug, Default)]
-pub(crate) struct Kept {
+pub(crate) struct ReloadState {
     pub(crate) pool: Arc<Pool>,
     /// Series state handed off by other nodes.
     pub(crate) letters: Arc<Handoffs>,
@@ -50,11 +50,11 @@ pub(crate) struct Kept {
 
 /// State shared by the scrape loops of a job.
 #[derive(Debug)]
-pub(crate) struct Job {
-    exchange: Exchange,
-    settings: Settings,
+pub(crate) struct JobContext {
+    exchange: ScrapeClient,
+    settings: CollectorSettings,
     extra: bool,
-    outlet: Outlet,
+    outlet: ScrapeOutput,
     ctx: ComponentContext,
     meters: ScrapeMetrics,
     failures: Option<FailureLog>,
@@ -63,14 +63,14 @@ pub(crate) struct Job {
     is_over: bool,
 }
 
-impl Job {
+impl JobContext {
     /// Creates a job. `rules` relabel the scraped series.
     pub(crate) fn new(
         arguments: &Arguments,
         client: HttpClient,
-        rules: Rules,
+        rules: RelabelRules,
         ctx: &ComponentContext,
-        kept: &Kept,
+        kept: &ReloadState,
     ) -> Self {
         let mut headers = HeaderMap::new();
         let accept = protocol::accept(&arguments.protocols(), arguments.escaping());
@@ -82,7 +82,7 @@ impl Job {
         };
         headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static(encoding));
         Self {
-            exchange: Exchange {
+            exchange: ScrapeClient {
                 client,
                 metrics_endpoints: ctx.services().metrics_endpoints().clone(),
                 headers,
@@ -94,7 +94,7 @@ impl Job {
                 },
                 body_bytes_max: arguments.body_size_limit.bytes(),
             },
-            settings: Settings {
+            settings: CollectorSettings {
                 target: Arc::from([]),
                 discovered: Arc::from([]),
                 honor_labels: arguments.honor_labels,
@@ -112,7 +112,7 @@ impl Job {
                 families: Arc::default(),
             },
             extra: arguments.extra_metrics,
-            outlet: Outlet::new(ctx, fanout(&arguments.forward_to).of(ctx)),
+            outlet: ScrapeOutput::new(ctx, fanout(&arguments.forward_to).of(ctx)),
             ctx: ctx.clone(),
             meters: ScrapeMetrics::new(ctx),
             failures: None,
@@ -168,7 +168,7 @@ impl Job {
     async fn scrape(
         &self,
         target: &Resolved,
-        collector: &mut Collector,
+        collector: &mut ScrapeCollector,
         time: i64,
     ) -> Result<(), ScrapeError> {
         let started = Instant::now();
@@ -195,11 +195,11 @@ impl Job {
             timeout_seconds: limit.as_secs_f64(),
             sample_limit: self.settings.limits.samples,
             body_bytes: match &result {
-                Err(failure) if failure.exceeded == Some(Exceeded::Body) => -1.0,
+                Err(failure) if failure.exceeded == Some(ExceededLimit::Body) => -1.0,
                 _ => counts.bytes as f64,
             },
         };
-        let report = Report {
+        let report = ScrapeReport {
             is_up: result.is_ok(),
             seconds: started.elapsed().as_secs_f64(),
             extra: self.extra.then_some(extra),
@@ -209,25 +209,29 @@ impl Job {
     }
 }
 
-impl Scraper for Job {
-    type Memory = Collector;
+impl Scraper for JobContext {
+    type Memory = ScrapeCollector;
 
-    fn begin(&self, target: &Resolved, left: Option<Collector>) -> (Collector, Option<Collector>) {
-        let settings = Settings {
+    fn begin(
+        &self,
+        target: &Resolved,
+        left: Option<ScrapeCollector>,
+    ) -> (ScrapeCollector, Option<ScrapeCollector>) {
+        let settings = CollectorSettings {
             target: target.labels.clone(),
             discovered: target.discovered.clone(),
             ..self.settings.clone()
         };
         match left {
             Some(collector) if collector.writes_as(&settings) => (collector.resume(settings), None),
-            other => (Collector::new(settings), other),
+            other => (ScrapeCollector::new(settings), other),
         }
     }
 
     async fn scrape(
         &self,
         target: &Resolved,
-        collector: &mut Collector,
+        collector: &mut ScrapeCollector,
         time: i64,
     ) -> Result<(), ComponentError> {
         let result = self.scrape(target, collector, time).await;
@@ -240,23 +244,23 @@ impl Scraper for Job {
     async fn forward(
         &self,
         target: &Resolved,
-        collector: &mut Collector,
+        collector: &mut ScrapeCollector,
         stop: &CancellationToken,
     ) -> u64 {
         let (written, origin) = (collector.written(), collector.origin());
         self.deliver(written, origin, target.interval, stop).await
     }
 
-    async fn inherit(&self, target: u64, collector: &mut Collector) {
-        collector.inherit(staleness_handoff::take(&self.letters, target).await);
+    async fn inherit(&self, target: u64, collector: &mut ScrapeCollector) {
+        collector.inherit(staleness_handoff::receive(&self.letters, target).await);
     }
 
-    async fn hand_off(&self, target: u64, mut collector: Collector) -> Option<PeerRequest> {
+    async fn hand_off(&self, target: u64, mut collector: ScrapeCollector) -> Option<PeerRequest> {
         staleness_handoff::pack(self.ctx.id(), target, collector.hand_off()).await
     }
 
     /// Marks all series of removed targets stale.
-    async fn end(&self, gone: Vec<Collector>, stop: &CancellationToken) {
+    async fn end(&self, gone: Vec<ScrapeCollector>, stop: &CancellationToken) {
         for mut collector in gone {
             let ends = collector.leave(clock::milliseconds());
             let origin = collector.origin();

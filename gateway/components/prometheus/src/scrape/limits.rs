@@ -9,7 +9,7 @@ const SHOWN_BYTES: usize = 50;
 
 /// Validation scheme for metric and label names.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Validation {
+pub(crate) enum NameValidation {
     /// ASCII letters, digits and underscores, and colons in metric names.
     #[keyword("legacy")]
     Legacy,
@@ -24,12 +24,12 @@ pub(super) struct ScrapeError {
     /// The error message.
     pub(super) message: String,
     /// The limit that was exceeded, if any.
-    pub(super) exceeded: Option<Exceeded>,
+    pub(super) exceeded: Option<ExceededLimit>,
 }
 
 /// The kind of limit that was exceeded, which selects the counter to increment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Exceeded {
+pub(super) enum ExceededLimit {
     Body,
     Samples,
     Labels,
@@ -38,7 +38,7 @@ pub(super) enum Exceeded {
 
 impl ScrapeError {
     /// Creates the error for an exceeded limit.
-    pub(super) fn over(exceeded: Exceeded, message: String) -> Self {
+    pub(super) fn over(exceeded: ExceededLimit, message: String) -> Self {
         Self {
             message,
             exceeded: Some(exceeded),
@@ -69,12 +69,12 @@ impl From<String> for ScrapeError {
 
 /// Scrape limits. 0 means no limit.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub(super) struct ScrapeLimits {
     pub(super) samples: u64,
     pub(super) labels: u64,
     pub(super) name_bytes: u64,
     pub(super) value_bytes: u64,
-    pub(super) validation: Validation,
+    pub(super) validation: NameValidation,
     /// Maximum number of buckets in a native histogram.
     pub(super) buckets: u64,
     /// Maximum native histogram schema. Finer histograms have their resolution reduced.
@@ -96,7 +96,7 @@ pub(super) fn schema_for(factor: f64) -> i32 {
     schema.clamp(f64::from(SCHEMA_MIN), f64::from(SCHEMA_MAX)) as i32
 }
 
-impl Limits {
+impl ScrapeLimits {
     /// Reduces the resolution of a native histogram to fit the limits. Returns `None` if it already
     /// fits.
     ///
@@ -113,7 +113,7 @@ impl Limits {
             let Some(next) = coarser(histogram, schema_of(histogram) - 1) else {
                 let limit = self.buckets;
                 return Err(ScrapeError::over(
-                    Exceeded::Buckets,
+                    ExceededLimit::Buckets,
                     format!(
                         "a histogram has {buckets} buckets and native_histogram_bucket_limit is {limit}"
                     ),
@@ -138,7 +138,7 @@ impl Limits {
     /// Fails the scrape with the first limit that is exceeded.
     pub(super) fn check(&self, set: &LabelSet) -> Result<(), ScrapeError> {
         self.check_labels(set)
-            .map_err(|message| ScrapeError::over(Exceeded::Labels, message))
+            .map_err(|message| ScrapeError::over(ExceededLimit::Labels, message))
     }
 
     fn check_labels(&self, set: &LabelSet) -> Result<(), String> {
@@ -155,7 +155,7 @@ impl Limits {
             ));
         }
         for (name, value) in set.iter() {
-            if self.validation == Validation::Legacy && !is_legacy(name, value) {
+            if self.validation == NameValidation::Legacy && !is_legacy(name, value) {
                 return Err(format!(
                     "{metric} has a name that needs metric_name_validation_scheme = \"utf8\": {:?}",
                     cut(if name == NAME { value } else { name })
@@ -207,20 +207,20 @@ mod tests {
 
     #[test]
     fn errors_name_the_exceeded_limit() {
-        let none = Limits {
+        let none = ScrapeLimits {
             samples: 0,
             labels: 0,
             name_bytes: 0,
             value_bytes: 0,
-            validation: Validation::Utf8,
+            validation: NameValidation::Utf8,
             buckets: 0,
             schema: SCHEMA_MAX,
         };
         let set = |name: &str, label: &str| -> LabelSet {
             [(NAME, name), (label, "value")].into_iter().collect()
         };
-        let legacy = Limits {
-            validation: Validation::Legacy,
+        let legacy = ScrapeLimits {
+            validation: NameValidation::Legacy,
             ..none
         };
         assert_eq!(none.check(&set("a.b", "c d")), Ok(()));
@@ -231,12 +231,12 @@ mod tests {
             (legacy, set("a", "1c"), "\"1c\""),
             (none, set("", "c"), "no name"),
             (
-                Limits { labels: 1, ..none },
+                ScrapeLimits { labels: 1, ..none },
                 set("a", "c"),
                 "label_limit is 1",
             ),
             (
-                Limits {
+                ScrapeLimits {
                     name_bytes: 8,
                     ..none
                 },
@@ -244,7 +244,7 @@ mod tests {
                 "label_name_length_limit is 8",
             ),
             (
-                Limits {
+                ScrapeLimits {
                     value_bytes: 4,
                     ..none
                 },
@@ -255,7 +255,7 @@ mod tests {
         for (limits, set, expected) in table {
             let failure = limits.check(&set).unwrap_err();
             assert!(failure.message.contains(expected), "{failure:?}");
-            assert_eq!(failure.exceeded, Some(Exceeded::Labels));
+            assert_eq!(failure.exceeded, Some(ExceededLimit::Labels));
         }
     }
 

@@ -6,7 +6,7 @@ use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
 use super::{
     collect::ScrapeCounts,
-    limits::{Exceeded, ScrapeError},
+    limits::{ExceededLimit, ScrapeError},
 };
 
 /// Metrics of one scrape component.
@@ -97,10 +97,10 @@ impl ScrapeMetrics {
         self.old_exemplars.inc_by(counts.old_exemplars);
         let exceeded = failure.and_then(|failure| failure.exceeded);
         let counter = exceeded.map(|exceeded| match exceeded {
-            Exceeded::Body => &self.body_limit,
-            Exceeded::Samples => &self.sample_limit,
-            Exceeded::Labels => &self.label_limits,
-            Exceeded::Buckets => &self.bucket_limit,
+            ExceededLimit::Body => &self.body_limit,
+            ExceededLimit::Samples => &self.sample_limit,
+            ExceededLimit::Labels => &self.label_limits,
+            ExceededLimit::Buckets => &self.bucket_limit,
         });
         if let Some(counter) = counter {
             counter.inc();

@@ -14,7 +14,7 @@ pub(super) enum HeaderError {
 
 /// An exposition format, as named in `scrape_protocols`.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Protocol {
+pub(crate) enum ScrapeProtocol {
     /// OpenMetrics 0.0.1.
     #[keyword("OpenMetricsText0.0.1")]
     OpenMetrics0,
@@ -35,7 +35,7 @@ pub(crate) enum Protocol {
     Unset,
 }
 
-impl Protocol {
+impl ScrapeProtocol {
     /// The default protocols.
     pub(super) const DEFAULT: [Self; 4] = [
         Self::OpenMetrics1,
@@ -78,13 +78,16 @@ impl Protocol {
 
 /// Builds the `Accept` header for `protocols`, in order of preference, with the given name
 /// escaping.
-pub(super) fn accept(protocols: &[Protocol], escaping: &str) -> HeaderValue {
+pub(super) fn accept(protocols: &[ScrapeProtocol], escaping: &str) -> HeaderValue {
     // Six weights cover all five protocols and the wildcard.
-    let mut weight = Protocol::NATIVE.len() + 1;
+    let mut weight = ScrapeProtocol::NATIVE.len() + 1;
     let mut text = String::new();
     for protocol in protocols {
         text.push_str(protocol.media_type());
-        if matches!(protocol, Protocol::Text1 | Protocol::OpenMetrics1) {
+        if matches!(
+            protocol,
+            ScrapeProtocol::Text1 | ScrapeProtocol::OpenMetrics1
+        ) {
             text.push_str(&format!(";escaping={escaping}"));
         }
         text.push_str(&format!(";q=0.{weight},"));
@@ -98,7 +101,7 @@ pub(super) fn accept(protocols: &[Protocol], escaping: &str) -> HeaderValue {
 ///
 /// # Errors
 /// Fails if the type is unknown and there is no fallback.
-pub(super) fn format(content_type: &str, fallback: Protocol) -> Result<Format, HeaderError> {
+pub(super) fn format(content_type: &str, fallback: ScrapeProtocol) -> Result<Format, HeaderError> {
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
     match media_type.to_ascii_lowercase().as_str() {
         "application/openmetrics-text" => Ok(Format::OpenMetrics),
@@ -132,7 +135,7 @@ mod tests {
     /// The header that Prometheus 3 sends for the same arguments.
     #[test]
     fn accept_header_is_ordered_by_preference() {
-        let header = accept(&Protocol::DEFAULT, "underscores");
+        let header = accept(&ScrapeProtocol::DEFAULT, "underscores");
         assert_eq!(
             header,
             "application/openmetrics-text;version=1.0.0;escaping=underscores;q=0.6,\
@@ -140,7 +143,7 @@ mod tests {
              text/plain;version=1.0.0;escaping=underscores;q=0.4,text/plain;version=0.0.4;q=0.3,*/*;q=0.2"
         );
         assert!(
-            accept(&Protocol::NATIVE, "x")
+            accept(&ScrapeProtocol::NATIVE, "x")
                 .to_str()
                 .unwrap()
                 .ends_with("*/*;q=0.1")
@@ -163,14 +166,20 @@ mod tests {
             ("text/html", Format::Text),
         ] {
             assert_eq!(
-                format(content_type, Protocol::Text0),
+                format(content_type, ScrapeProtocol::Text0),
                 Ok(expected),
                 "{content_type}"
             );
         }
-        assert_eq!(format("", Protocol::OpenMetrics1), Ok(Format::OpenMetrics));
-        assert_eq!(format("text/plain", Protocol::Unset), Ok(Format::Text));
-        let error = format("text/html", Protocol::Unset)
+        assert_eq!(
+            format("", ScrapeProtocol::OpenMetrics1),
+            Ok(Format::OpenMetrics)
+        );
+        assert_eq!(
+            format("text/plain", ScrapeProtocol::Unset),
+            Ok(Format::Text)
+        );
+        let error = format("text/html", ScrapeProtocol::Unset)
             .unwrap_err()
             .to_string();
         assert!(error.contains("\"text/html\""), "{error}");

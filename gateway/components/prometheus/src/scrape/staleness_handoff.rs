@@ -52,7 +52,7 @@ pub(super) async fn pack(
 }
 
 /// Takes the series that were handed off for a target.
-pub(super) async fn take(letters: &Handoffs, target: u64) -> Vec<ActiveSeries> {
+pub(super) async fn receive(letters: &Handoffs, target: u64) -> Vec<ActiveSeries> {
     let Some(letter) = letters.take(target) else {
         return Vec::new();
     };
@@ -86,14 +86,14 @@ mod tests {
     #[tokio::test]
     async fn handoff_round_trips() {
         let letters = Arc::new(Handoffs::default());
-        let letterbox = HandoffInbox(letters.clone());
+        let handoff_inbox = HandoffInbox(letters.clone());
         let left = series(1000, 50);
         let parcel = pack("prometheus.scrape.a", 7, left.clone()).await;
         let parcel = parcel.unwrap();
         assert_eq!(parcel.component, "prometheus.scrape.a");
-        letterbox.take(parcel, None).await.unwrap();
-        assert_eq!(take(&letters, 7).await, left);
-        assert_eq!(take(&letters, 7).await, []);
+        handoff_inbox.take(parcel, None).await.unwrap();
+        assert_eq!(receive(&letters, 7).await, left);
+        assert_eq!(receive(&letters, 7).await, []);
     }
 
     #[tokio::test]
@@ -106,6 +106,6 @@ mod tests {
             .take(nonsense, None)
             .await
             .unwrap();
-        assert_eq!(take(&letters, 1).await, []);
+        assert_eq!(receive(&letters, 1).await, []);
     }
 }

@@ -2,15 +2,15 @@
 
 use std::{borrow::Cow, collections::HashMap, time::Duration};
 
-use profiler::{Demangle, FrameOrigin, Snapshot, StackFrame, StackTrace};
+use profiler::{DemangleMode, FrameOrigin, ProfileSnapshot, StackFrame, StackTrace};
 use protos::pprof::{Mapping, ProfileBuilder, Times};
 
-use super::targets::Targets;
+use super::targets::TargetIndex;
 
 /// Profile rendering options.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Look {
-    pub(super) demangle: Demangle,
+pub(super) struct RenderOptions {
+    pub(super) demangle: DemangleMode,
     /// Whether to symbolize functions locally.
     pub(super) with_names: bool,
     /// Whether to report unsymbolized frames by address.
@@ -23,7 +23,7 @@ pub(super) struct Look {
 }
 
 /// A profile that was made.
-pub(super) struct Made {
+pub(super) struct EncodedProfile {
     /// The index of its target.
     pub(super) target: usize,
     pub(super) samples: u64,
@@ -32,12 +32,12 @@ pub(super) struct Made {
 
 /// Builds a profile for each sampled target. `period` is the sampling period.
 pub(super) fn make(
-    taken: &Snapshot,
-    targets: &Targets,
-    look: Look,
+    taken: &ProfileSnapshot,
+    targets: &TargetIndex,
+    look: RenderOptions,
     mut times: Times,
     period: Duration,
-) -> Vec<Made> {
+) -> Vec<EncodedProfile> {
     times.period = period.as_nanos() as u64;
     let mut makings: HashMap<usize, PendingProfile<'_>> = HashMap::new();
     for profile in &taken.profiles {
@@ -52,7 +52,7 @@ pub(super) fn make(
         }
     }
     let makings = makings.into_iter();
-    let made = makings.map(|(target, making)| Made {
+    let made = makings.map(|(target, making)| EncodedProfile {
         target,
         samples: making.samples,
         profile: making.maker.finish(times),
@@ -61,7 +61,12 @@ pub(super) fn make(
 }
 
 /// Builds one profile from all samples.
-pub(super) fn whole(taken: &Snapshot, look: Look, mut times: Times, period: Duration) -> Vec<u8> {
+pub(super) fn whole(
+    taken: &ProfileSnapshot,
+    look: RenderOptions,
+    mut times: Times,
+    period: Duration,
+) -> Vec<u8> {
     times.period = period.as_nanos() as u64;
     let mut making = PendingProfile::new(&taken.frames, look);
     for profile in &taken.profiles {
@@ -75,7 +80,7 @@ pub(super) fn whole(taken: &Snapshot, look: Look, mut times: Times, period: Dura
 /// The profile of a target.
 struct PendingProfile<'t> {
     frames: &'t [StackFrame],
-    look: Look,
+    look: RenderOptions,
     maker: ProfileBuilder,
     samples: u64,
     /// IDs of the entries already added to the profile.
@@ -85,7 +90,7 @@ struct PendingProfile<'t> {
 }
 
 impl<'t> PendingProfile<'t> {
-    fn new(frames: &'t [StackFrame], look: Look) -> Self {
+    fn new(frames: &'t [StackFrame], look: RenderOptions) -> Self {
         Self {
             frames,
             look,
@@ -185,7 +190,7 @@ impl<'t> PendingProfile<'t> {
 }
 
 /// Returns a frame's name, falling back to the name of its binary.
-fn name(frame: &StackFrame, look: Look) -> Option<Cow<'_, str>> {
+fn name(frame: &StackFrame, look: RenderOptions) -> Option<Cow<'_, str>> {
     let binary = match &frame.origin {
         FrameOrigin::Binary(binary) => binary,
         FrameOrigin::Kernel => {
@@ -222,8 +227,8 @@ mod tests {
 
     use super::*;
 
-    const LOOK: Look = Look {
-        demangle: Demangle::Simplified,
+    const LOOK: RenderOptions = RenderOptions {
+        demangle: DemangleMode::Simplified,
         with_names: true,
         with_addresses: false,
         with_kernel: true,
@@ -233,7 +238,7 @@ mod tests {
     };
 
     /// What two processes in one container and another did.
-    fn taken() -> Snapshot {
+    fn taken() -> ProfileSnapshot {
         let binary = Arc::new(BinaryImage {
             path: "/usr/lib/libx.so".into(),
             build_id: "ab".into(),
@@ -256,7 +261,7 @@ mod tests {
             container: Some(container.into()),
             stacks,
         };
-        Snapshot {
+        ProfileSnapshot {
             frames: vec![
                 frame(Some("schedule"), FrameOrigin::Kernel),
                 frame(Some("_ZN1a1bEv"), FrameOrigin::Binary(binary.clone())),
@@ -274,8 +279,8 @@ mod tests {
     }
 
     /// The texts of the one profile that is made, and how many samples it counts.
-    fn string_table(look: Look) -> (Vec<String>, u64) {
-        let targets = Targets::new(&[Target::new([("__container_id__", "one")])], false);
+    fn string_table(look: RenderOptions) -> (Vec<String>, u64) {
+        let targets = TargetIndex::new(&[Target::new([("__container_id__", "one")])], false);
         let period = Duration::from_millis(10);
         let made = make(&taken(), &targets, look, Times::default(), period);
         assert_eq!(made.len(), 1, "of the other container there is no target");
@@ -301,8 +306,8 @@ mod tests {
 
     #[test]
     fn applies_rendering_options() {
-        let look = Look {
-            demangle: Demangle::None,
+        let look = RenderOptions {
+            demangle: DemangleMode::None,
             with_addresses: true,
             with_kernel: false,
             with_pids: true,
@@ -324,7 +329,7 @@ mod tests {
                 .iter()
                 .any(|text| text == "schedule" || text == "comm")
         );
-        let (unnamed, _) = string_table(Look {
+        let (unnamed, _) = string_table(RenderOptions {
             with_names: false,
             ..LOOK
         });

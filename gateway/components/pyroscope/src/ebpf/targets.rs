@@ -31,7 +31,7 @@ const SCOPE: [(&str, &str); 2] = [
 
 /// Targets indexed by process and container.
 #[derive(Debug, Default)]
-pub(super) struct Targets {
+pub(super) struct TargetIndex {
     labels: Vec<Labels>,
     processes: HashMap<u32, usize>,
     containers: HashMap<String, usize>,
@@ -41,7 +41,7 @@ pub(super) struct Targets {
     pub(super) useless: usize,
 }
 
-impl Targets {
+impl TargetIndex {
     /// Indexes discovered targets. `with_others` adds a catch-all target.
     pub(super) fn new(discovered: &[Target], with_others: bool) -> Self {
         let mut targets = Self::default();
@@ -119,7 +119,7 @@ mod tests {
     const ID: &str = "9a7c72f122922fe3445ba85ce72c507c8976c0f3d919403fda7c22dfe516f66f";
     const OTHER: &str = "57ac76ffc93d7e7735ca186bc67115656967fc8aecbe1f65526c4c48b033e6a5";
 
-    fn targets(with_others: bool) -> Targets {
+    fn targets(with_others: bool) -> TargetIndex {
         let pod = format!("containerd://{ID}");
         let pod = [
             ("__meta_kubernetes_pod_container_id", &*pod),
@@ -133,10 +133,10 @@ mod tests {
             Target::new([("__meta_docker_container_id", OTHER), ("__name__", "x")]),
             Target::new([("__address__", "a:1"), (PROCESS, "0")]),
         ];
-        Targets::new(&list, with_others)
+        TargetIndex::new(&list, with_others)
     }
 
-    fn of(targets: &Targets, pid: u32, container: Option<&str>) -> Option<String> {
+    fn of(targets: &TargetIndex, pid: u32, container: Option<&str>) -> Option<String> {
         let number = targets.find(pid, container)?;
         Some(targets.labels()[number].get(SERVICE_NAME)?.to_owned())
     }

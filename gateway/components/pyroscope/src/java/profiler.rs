@@ -16,21 +16,21 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 /// Where the program and its library are.
 #[derive(Clone, Debug)]
-pub(super) struct Profiler {
+pub(super) struct AsyncProfiler {
     program: PathBuf,
     library: PathBuf,
 }
 
 /// A recording that is being made.
 pub(super) struct JfrRecording<'p> {
-    profiler: &'p Profiler,
+    profiler: &'p AsyncProfiler,
     pid: u32,
     /// The file, as the process sees it.
     file: String,
     is_finished: bool,
 }
 
-impl Profiler {
+impl AsyncProfiler {
     /// Finds async-profiler in `dist`, or in `PATH`.
     pub(super) fn find(dist: &str) -> Result<Self, String> {
         let program = match dist {
@@ -156,14 +156,14 @@ esac
 exit 0
 "#;
 
-    fn stand_in(folder: &Path) -> Profiler {
+    fn stand_in(folder: &Path) -> AsyncProfiler {
         fs::create_dir_all(folder.join("bin")).unwrap();
         fs::create_dir_all(folder.join("lib")).unwrap();
         fs::write(folder.join("lib/libasyncProfiler.so"), "").unwrap();
         let program = folder.join("bin/asprof");
         fs::write(&program, STAND_IN).unwrap();
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-        Profiler::find(folder.to_str().unwrap()).unwrap()
+        AsyncProfiler::find(folder.to_str().unwrap()).unwrap()
     }
 
     #[tokio::test]
@@ -191,7 +191,7 @@ exit 0
     #[tokio::test]
     async fn reports_missing_profiler_and_failures() {
         let folder = tempfile::tempdir().unwrap();
-        let missing = Profiler::find(folder.path().to_str().unwrap()).unwrap_err();
+        let missing = AsyncProfiler::find(folder.path().to_str().unwrap()).unwrap_err();
         assert!(missing.contains("bin/asprof"), "{missing}");
         let profiler = stand_in(folder.path());
         fs::write(

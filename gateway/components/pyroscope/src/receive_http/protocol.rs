@@ -4,9 +4,9 @@ use bytes::Bytes;
 use engine::{
     batch::{Refusal, RefusalKind},
     net::{
-        answer::{self, Answer, plain},
         body::media_type,
-        grpc::{self, Reply},
+        grpc::{self, GrpcResponseBody},
+        response::{self, Answer, plain},
     },
 };
 use http::{
@@ -31,7 +31,7 @@ const GRPC_WEB: &str = "application/grpc-web+proto";
 const GRPC_WEB_SUCCESS: &[u8] = b"\0\0\0\0\0\x80\0\0\0\x10grpc-status: 0\r\n";
 
 /// A response body.
-pub(super) type Body = Either<Full<Bytes>, Reply>;
+pub(super) type Body = Either<Full<Bytes>, GrpcResponseBody>;
 
 /// The client's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl PushProtocol {
             return no(StatusCode::NOT_FOUND, "404 page not found".to_owned());
         }
         if head.method != Method::POST {
-            return Err(Box::new(answer::only_post()));
+            return Err(Box::new(response::only_post()));
         }
         if path == INGEST {
             return Ok(Self::Ingest);
@@ -106,7 +106,7 @@ impl PushProtocol {
     /// Returns the error response.
     pub(super) fn refuse(self, refusal: &Refusal) -> Response<Body> {
         match self {
-            Self::Ingest => answer::refuse(refusal).map(Either::Left),
+            Self::Ingest => response::refuse(refusal).map(Either::Left),
             Self::Connect(_) => connect_error(refusal).map(Either::Left),
             Self::Grpc => grpc_error(refusal).map(Either::Right),
             Self::GrpcWeb => {
@@ -120,7 +120,7 @@ impl PushProtocol {
 }
 
 /// Converts a refusal to a gRPC error, using the same codes as for Connect.
-fn grpc_error(refusal: &Refusal) -> Response<Reply> {
+fn grpc_error(refusal: &Refusal) -> Response<GrpcResponseBody> {
     grpc::refuse(match refusal.kind {
         RefusalKind::TooLarge => grpc::invalid(&refusal.message),
         _ => grpc::status(refusal),
@@ -143,7 +143,7 @@ fn connect_error(refusal: &Refusal) -> Answer {
     let mut answer = plain(status, error.to_string());
     let kind = HeaderValue::from_static("application/json");
     answer.headers_mut().insert(CONTENT_TYPE, kind);
-    answer::delay(&mut answer, refusal);
+    response::delay(&mut answer, refusal);
     answer
 }
 

@@ -10,7 +10,7 @@ use base64::{
 use bytes::Bytes;
 use engine::{
     batch::{Codec, Content, Labels, MemoryBudget, Profile, Refusal},
-    net::share::Share,
+    net::reservation::RequestReservation,
 };
 use serde::Deserialize;
 
@@ -41,7 +41,7 @@ pub(super) enum PushEncoding {
 
 /// How much of a large compressed profile is validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Depth {
+pub(super) enum ValidationDepth {
     /// Its beginning and its length.
     Ends,
     /// All of it, for the time at which it was taken.
@@ -55,7 +55,7 @@ pub(super) struct DecodedPush {
     /// Whether each of them is known to say when it was taken.
     pub(super) has_times: bool,
     /// The memory that they hold.
-    pub(super) share: Share,
+    pub(super) share: RequestReservation,
 }
 
 /// Reads a request.
@@ -65,12 +65,12 @@ pub(super) struct DecodedPush {
 pub(super) fn read(
     form: PushEncoding,
     codec: Codec,
-    depth: Depth,
+    depth: ValidationDepth,
     body: &Bytes,
-    mut share: Share,
+    mut share: RequestReservation,
     memory: &MemoryBudget,
 ) -> Result<DecodedPush, Refusal> {
-    let plain = codec.inflate(body, PLAIN_BYTES_MAX, &mut |bytes| share.take(bytes));
+    let plain = codec.inflate(body, PLAIN_BYTES_MAX, &mut |bytes| share.try_grow(bytes));
     let plain = plain.map_err(|error| share.undo(&error))?.bytes;
     let mut reader = PushReader {
         memory,
@@ -90,7 +90,7 @@ pub(super) fn read(
 
 struct PushReader<'m> {
     memory: &'m MemoryBudget,
-    depth: Depth,
+    depth: ValidationDepth,
     push: DecodedPush,
 }
 
@@ -173,7 +173,7 @@ impl PushReader<'_> {
 
     /// When a profile was taken; 0 if that is not known.
     fn check(&self, profile: &Bytes) -> Result<u64, Refusal> {
-        if self.depth == Depth::Ends && pprof::seems_whole(profile) {
+        if self.depth == ValidationDepth::Ends && pprof::seems_whole(profile) {
             Ok(0)
         } else {
             Ok(pprof::open(profile, self.memory)?.time)
@@ -183,7 +183,7 @@ impl PushReader<'_> {
     fn hold(&mut self, bytes: u64) -> Result<(), Refusal> {
         let share = &mut self.push.share;
         share
-            .take(bytes)
+            .try_grow(bytes)
             .map_err(|exhausted| share.no_memory(exhausted))
     }
 }
@@ -238,12 +238,16 @@ mod tests {
     const PROFILE: &[u8] = b"\x0a\x00\x32\x00\x48\x07";
 
     fn push(form: PushEncoding, body: &[u8]) -> Result<DecodedPush, Refusal> {
-        push_to(Depth::Ends, form, body)
+        push_to(ValidationDepth::Ends, form, body)
     }
 
-    fn push_to(depth: Depth, form: PushEncoding, body: &[u8]) -> Result<DecodedPush, Refusal> {
+    fn push_to(
+        depth: ValidationDepth,
+        form: PushEncoding,
+        body: &[u8],
+    ) -> Result<DecodedPush, Refusal> {
         let memory = MemoryBudget::new(1 << 30);
-        let share = Share::new(memory.clone());
+        let share = RequestReservation::new(memory.clone());
         let body = Bytes::copy_from_slice(body);
         read(form, Codec::Identity, depth, &body, share, &memory)
     }
@@ -293,7 +297,10 @@ mod tests {
     #[test]
     fn large_profile_timestamp_is_read_only_when_needed() {
         let body = request(&Codec::Gzip.compress(&pprof::tests::large()));
-        for (depth, has_times) in [(Depth::Ends, false), (Depth::Whole, true)] {
+        for (depth, has_times) in [
+            (ValidationDepth::Ends, false),
+            (ValidationDepth::Whole, true),
+        ] {
             let push = push_to(depth, PushEncoding::Protobuf, &body);
             let push = push.unwrap_or_else(|refusal| panic!("{refusal}"));
             assert!(matches!(&push.profiles[..], [Ok(_)]));

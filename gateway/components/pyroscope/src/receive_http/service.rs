@@ -3,13 +3,14 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use common::{blocks::http_server::Receiver, entrance::PushIngest};
+use common::{blocks::http_server::HttpRequestHandler, push_ingest::PushIngest};
 use engine::{
     batch::{
-        Batch, Codec, Content, Context, Payload, Profile, Pyroscope, Refusal, Tenant, offload,
+        Batch, Codec, Content, Context, Payload, Profile, PyroscopePayload, Refusal, Tenant,
+        offload,
     },
     delivery::Accepted,
-    net::{grpc, share::Share},
+    net::{grpc, reservation::RequestReservation},
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Response,
@@ -21,7 +22,7 @@ use hyper::body::Incoming;
 
 use super::{
     protocol::{Body, PushProtocol},
-    push::{self, DecodedPush, Depth, PushEncoding},
+    push::{self, DecodedPush, PushEncoding, ValidationDepth},
     query,
 };
 use crate::labels::{self, with_service};
@@ -31,30 +32,30 @@ const BODY_BYTES_MAX: u64 = 64 << 20;
 
 /// The request handler.
 #[derive(Debug)]
-pub(super) struct Service {
+pub(super) struct IngestService {
     pub(super) entrance: PushIngest,
-    pub(super) depth: Depth,
+    pub(super) depth: ValidationDepth,
 }
 
-impl Receiver<Body> for Service {
+impl HttpRequestHandler<Body> for IngestService {
     async fn answer(&self, head: &Parts, body: Incoming) -> Response<Body> {
         let protocol = match PushProtocol::of(head) {
             Ok(protocol) => protocol,
             Err(answer) => return answer.map(Either::Left),
         };
-        match self.take(head, protocol, body).await {
+        match self.ingest_request(head, protocol, body).await {
             Ok(()) => protocol.succeed(),
             Err(refusal) => protocol.refuse(&refusal),
         }
     }
 }
 
-impl Service {
+impl IngestService {
     /// Takes the profiles of a request.
     ///
     /// # Errors
     /// If one of them is refused; the others are still accepted, as in Pyroscope.
-    async fn take(
+    async fn ingest_request(
         &self,
         head: &Parts,
         protocol: PushProtocol,
@@ -91,7 +92,7 @@ impl Service {
                 is_dated: has_times,
                 ..Context::default()
             };
-            let payload = Payload::Pyroscope(Pyroscope::new(good));
+            let payload = Payload::Pyroscope(PyroscopePayload::new(good));
             accepted = self.entrance.submit(Batch { context, payload }).await?;
         } else if fault.is_none() {
             let refusal = Refusal::invalid("empty", "the push request has no profiles");
@@ -123,7 +124,8 @@ impl Service {
     ) -> Result<DecodedPush, Refusal> {
         let codec = codec(headers, grpc::ENCODING, Codec::from_grpc_encoding)?;
         let (mut pace, mut share) = self.entrance.open(tenant, body);
-        let (codec, message) = grpc::take(&mut pace, codec, BODY_BYTES_MAX, &mut share).await?;
+        let (codec, message) =
+            grpc::read_message(&mut pace, codec, BODY_BYTES_MAX, &mut share).await?;
         self.push(PushEncoding::Protobuf, codec, message, share)
             .await
     }
@@ -134,7 +136,7 @@ impl Service {
         form: PushEncoding,
         codec: Codec,
         body: Bytes,
-        share: Share,
+        share: RequestReservation,
     ) -> Result<DecodedPush, Refusal> {
         let (memory, depth) = (self.entrance.memory().clone(), self.depth);
         let read = offload(body.len(), move || {

@@ -7,14 +7,15 @@ use common::{
     blocks::http_client::HttpClient,
     meters::{counter, gauge},
     scrape::{
-        outlet::Outlet,
+        output::ScrapeOutput,
         schedule::{self, Scraper},
         target::Resolved,
     },
 };
 use engine::{
     batch::{
-        Batch, Codec, Content, Context, Labels, MemoryBudget, Payload, Profile, Pyroscope, offload,
+        Batch, Codec, Content, Context, Labels, MemoryBudget, Payload, Profile, PyroscopePayload,
+        offload,
     },
     graph::{ComponentContext, ComponentError, Fanout},
 };
@@ -39,14 +40,14 @@ const SCOPE: [(&str, &str); 2] = [
 ];
 
 /// State kept across reloads.
-pub(super) type Pool = schedule::Pool<Memory>;
+pub(super) type Pool = schedule::Pool<TargetState>;
 
 /// State shared by the scrape loops.
 #[derive(Debug)]
-pub(super) struct Job {
+pub(super) struct ProfileScrapeJob {
     client: HttpClient,
     memory: MemoryBudget,
-    outlet: Outlet,
+    outlet: ScrapeOutput,
     ctx: ComponentContext,
     targets: Gauge,
     forwarded: Counter,
@@ -55,7 +56,7 @@ pub(super) struct Job {
 
 /// Per-target state.
 #[derive(Debug)]
-pub(super) struct Memory {
+pub(super) struct TargetState {
     labels: Labels,
     /// The cumulative sample types and the previous profile.
     counted: Option<Counted>,
@@ -64,12 +65,12 @@ pub(super) struct Memory {
     made: Option<Bytes>,
 }
 
-impl Job {
+impl ProfileScrapeJob {
     pub(super) fn new(client: HttpClient, fanout: Fanout, ctx: &ComponentContext) -> Self {
         Self {
             client,
             memory: ctx.services().memory().clone(),
-            outlet: Outlet::new(ctx, fanout),
+            outlet: ScrapeOutput::new(ctx, fanout),
             ctx: ctx.clone(),
             targets: gauge(
                 ctx,
@@ -116,10 +117,14 @@ fn new_in(
     Ok(made.map(|made| Codec::Gzip.compress(&made)))
 }
 
-impl Scraper for Job {
-    type Memory = Memory;
+impl Scraper for ProfileScrapeJob {
+    type Memory = TargetState;
 
-    fn begin(&self, target: &Resolved, left: Option<Memory>) -> (Memory, Option<Memory>) {
+    fn begin(
+        &self,
+        target: &Resolved,
+        left: Option<TargetState>,
+    ) -> (TargetState, Option<TargetState>) {
         let mut labels: Labels = SCOPE.into_iter().collect();
         for (name, value) in target.discovered.iter() {
             labels.set(name, value);
@@ -134,7 +139,7 @@ impl Scraper for Job {
         }
         let left = left.filter(|left| left.counted == counted);
         let delta = left.and_then(|left| left.delta);
-        let memory = Memory {
+        let memory = TargetState {
             labels,
             counted,
             delta,
@@ -146,7 +151,7 @@ impl Scraper for Job {
     async fn scrape(
         &self,
         target: &Resolved,
-        memory: &mut Memory,
+        memory: &mut TargetState,
         _time: i64,
     ) -> Result<(), ComponentError> {
         memory.made = None;
@@ -174,7 +179,7 @@ impl Scraper for Job {
     async fn forward(
         &self,
         target: &Resolved,
-        memory: &mut Memory,
+        memory: &mut TargetState,
         stop: &CancellationToken,
     ) -> u64 {
         let Some(bytes) = memory.made.take() else {
@@ -190,7 +195,7 @@ impl Scraper for Job {
         };
         let batch = Batch {
             context: Context::default(),
-            payload: Payload::Pyroscope(Pyroscope::new(vec![profile])),
+            payload: Payload::Pyroscope(PyroscopePayload::new(vec![profile])),
         };
         let patience: Duration = target.interval;
         match self.outlet.forward(&batch, length, patience, stop).await {
@@ -205,7 +210,7 @@ impl Scraper for Job {
     }
 
     /// Profiles have no staleness markers.
-    async fn end(&self, _gone: Vec<Memory>, _stop: &CancellationToken) {}
+    async fn end(&self, _gone: Vec<TargetState>, _stop: &CancellationToken) {}
 
     fn count(&self, targets: i64) {
         self.targets.set(targets);

@@ -8,42 +8,42 @@ pub struct ProfilingConfig {
     pub path_prefix: String,
     /// Waiting for channels and locks. By default on, at `/debug/pprof/block`.
     #[block(name = "profile.block")]
-    pub block: Option<Profile>,
+    pub block: Option<ProfileBlock>,
     /// Profiles of another name, which is the block's label.
     #[block(name = "profile.custom")]
     pub custom: Vec<CustomProfile>,
     /// On-CPU and off-CPU time from fgprof. By default off, at `/debug/fgprof` with `delta`.
     #[block(name = "profile.fgprof")]
-    pub fgprof: Option<Profile>,
+    pub fgprof: Option<ProfileBlock>,
     /// Delta version of `profile.block` from godeltaprof. By default off, at
     /// `/debug/pprof/delta_block`.
     #[block(name = "profile.godeltaprof_block")]
-    pub godeltaprof_block: Option<Profile>,
+    pub godeltaprof_block: Option<ProfileBlock>,
     /// Delta version of `profile.memory` from godeltaprof. By default off, at
     /// `/debug/pprof/delta_heap`.
     #[block(name = "profile.godeltaprof_memory")]
-    pub godeltaprof_memory: Option<Profile>,
+    pub godeltaprof_memory: Option<ProfileBlock>,
     /// Delta version of `profile.mutex` from godeltaprof. By default off, at
     /// `/debug/pprof/delta_mutex`.
     #[block(name = "profile.godeltaprof_mutex")]
-    pub godeltaprof_mutex: Option<Profile>,
+    pub godeltaprof_mutex: Option<ProfileBlock>,
     /// Current goroutines. By default on, at `/debug/pprof/goroutine`.
     #[block(name = "profile.goroutine")]
-    pub goroutine: Option<Profile>,
+    pub goroutine: Option<ProfileBlock>,
     /// Allocations. By default on, at `/debug/pprof/allocs`.
     #[block(name = "profile.memory")]
-    pub memory: Option<Profile>,
+    pub memory: Option<ProfileBlock>,
     /// Waiting for mutexes. By default on, at `/debug/pprof/mutex`.
     #[block(name = "profile.mutex")]
-    pub mutex: Option<Profile>,
+    pub mutex: Option<ProfileBlock>,
     /// CPU time. By default on, at `/debug/pprof/profile` with `delta`.
     #[block(name = "profile.process_cpu")]
-    pub process_cpu: Option<Profile>,
+    pub process_cpu: Option<ProfileBlock>,
 }
 
 /// A profile type. Unset arguments use the type's defaults.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Profile {
+pub struct ProfileBlock {
     /// Requests a profile over a duration, using the `seconds` parameter.
     #[attr]
     pub delta: Option<bool>,
@@ -79,7 +79,7 @@ const WAITING: Counted = &[("contentions", "count"), ("delay", "nanoseconds")];
 
 /// An enabled profile type.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Kind {
+pub(super) struct ProfileKind {
     /// The profile's type: its label `__name__`.
     pub(super) name: String,
     pub(super) path: String,
@@ -100,7 +100,7 @@ pub(super) fn counted(name: &str) -> Option<Counted> {
 
 impl ProfilingConfig {
     /// Returns the enabled profile types.
-    pub(super) fn kinds(&self) -> Vec<Kind> {
+    pub(super) fn kinds(&self) -> Vec<ProfileKind> {
         const ON: bool = true;
         const OFF: bool = false;
         let memory = (
@@ -137,9 +137,10 @@ impl ProfilingConfig {
             .into_iter()
             .map(|(name, block, path)| kind(name, block, path, OFF, false, true));
         // A custom kind takes the place of one that has its name.
-        let is_free = |kind: &Kind| self.custom.iter().all(|custom| custom.name != kind.name);
+        let is_free =
+            |kind: &ProfileKind| self.custom.iter().all(|custom| custom.name != kind.name);
         let custom = self.custom.iter().filter(|custom| custom.enabled);
-        let custom = custom.map(|custom| Kind {
+        let custom = custom.map(|custom| ProfileKind {
             name: custom.name.clone(),
             path: custom.path.clone(),
             lasts: custom.delta,
@@ -155,18 +156,18 @@ impl ProfilingConfig {
 
 fn kind(
     name: &str,
-    block: &Option<Profile>,
+    block: &Option<ProfileBlock>,
     path: &str,
     is_on: bool,
     lasts: bool,
     is_new: bool,
-) -> Option<Kind> {
-    let Profile {
+) -> Option<ProfileKind> {
+    let ProfileBlock {
         delta,
         enabled,
         path: other,
     } = block.clone().unwrap_or_default();
-    enabled.unwrap_or(is_on).then(|| Kind {
+    enabled.unwrap_or(is_on).then(|| ProfileKind {
         name: name.to_owned(),
         path: other.unwrap_or_else(|| path.to_owned()),
         lasts: delta.unwrap_or(lasts),

@@ -7,7 +7,7 @@ use engine::{discovery::Target, graph::ComponentError};
 
 use super::{
     Arguments,
-    kinds::{Kind, counted},
+    kinds::{ProfileKind, counted},
 };
 use crate::{
     labels::{DELTA, NAME, SERVICE_NAME},
@@ -28,7 +28,11 @@ pub(super) fn resolve(arguments: &Arguments) -> (Vec<Resolved>, Vec<String>) {
     sort(each)
 }
 
-fn one(arguments: &Arguments, target: &Target, kind: &Kind) -> Result<Resolved, ComponentError> {
+fn one(
+    arguments: &Arguments,
+    target: &Target,
+    kind: &ProfileKind,
+) -> Result<Resolved, ComponentError> {
     let scheme = given(target, "__scheme__").unwrap_or(&arguments.scheme);
     let address = with_port(address(target)?, scheme);
     let service = service::name(target, "");

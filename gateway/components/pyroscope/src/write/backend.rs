@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use common::blocks::push_endpoint::{PushEndpoint, Pusher};
+use common::blocks::push_endpoint::{PushClient, PushEndpoint};
 use engine::{
     batch::{Metadata, Tenant},
     delivery::{Destination, Refused, Request, SendFuture, Verdict, classify},
@@ -35,15 +35,15 @@ pub(super) fn ingest(name: &str, query: &str, content_type: &str) -> Metadata {
 }
 
 /// A Pyroscope.
-pub(super) struct Backend {
-    pusher: Pusher,
+pub(super) struct PyroscopeBackend {
+    pusher: PushClient,
     /// Whether the configuration sets the tenant header.
     names_tenant: bool,
     retries_429: bool,
     metrics: WriteMetrics,
 }
 
-impl Backend {
+impl PyroscopeBackend {
     /// A Pyroscope that nothing has been sent to yet.
     ///
     /// # Errors
@@ -55,7 +55,7 @@ impl Backend {
         let (headers, private) = (endpoint.headers.keys(), endpoint.client.http_headers.keys());
         let is_tenant = |name: &String| name.eq_ignore_ascii_case(TENANT_HEADER.as_str());
         Ok(Self {
-            pusher: Pusher::new(endpoint)?,
+            pusher: PushClient::new(endpoint)?,
             names_tenant: headers.chain(private).any(is_tenant),
             retries_429: endpoint.retry_on_http_429,
             metrics,
@@ -123,7 +123,7 @@ impl Backend {
     }
 }
 
-impl Destination for Backend {
+impl Destination for PyroscopeBackend {
     fn send(&self, request: Request) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }
@@ -165,7 +165,7 @@ const REASONS: [(&str, &str); 10] = [
 
 /// An error of the push API, as Connect writes it.
 #[derive(Deserialize)]
-struct Fault {
+struct ConnectError {
     code: String,
     #[serde(default)]
     message: String,
@@ -175,7 +175,9 @@ struct Fault {
 /// outages, so it is retried until other requests are shown to succeed.
 fn judge(status: StatusCode, headers: &HeaderMap, body: &[u8], retries_429: bool) -> Verdict {
     let fault = match media_type(headers) {
-        "application/json" if !status.is_success() => serde_json::from_slice::<Fault>(body).ok(),
+        "application/json" if !status.is_success() => {
+            serde_json::from_slice::<ConnectError>(body).ok()
+        }
         _ => None,
     };
     let known = fault.and_then(|fault| Some((code(&fault.code)?, fault.message)));

@@ -8,7 +8,7 @@ use super::{DEPTH_MAX, GraphBuilder, MODULE_PATH, PreparedNode, RuntimeEnvironme
 use crate::graph::{
     Definition,
     definition::{Arguments, Open},
-    import::Module,
+    import::ModuleContent,
     module::{Catalogue, ModuleScope, ScopeKind, blocks},
     plan::PlannedNode,
 };
@@ -79,12 +79,12 @@ impl GraphBuilder<'_> {
         node: PlannedNode,
         open: Open,
         arguments: Box<dyn Arguments>,
-    ) -> Option<Module> {
+    ) -> Option<ModuleContent> {
         let present = live.running.get(&node.id);
         if let Some(present) = present.filter(|present| present.would_be(&node, &*arguments)) {
             let waiting = live.waiting.filter(|id| **id == node.id);
             let content = waiting.and(present.candidate.clone());
-            let module = Module::of(content.as_ref().unwrap_or(&present.exports));
+            let module = ModuleContent::of(content.as_ref().unwrap_or(&present.exports));
             self.prepared.push(PreparedNode::Kept(node, content));
             return module;
         }
@@ -98,14 +98,14 @@ impl GraphBuilder<'_> {
             return None;
         }
         let exports = self.fetched(live, node, open, arguments)?;
-        Module::of(&exports)
+        ModuleContent::of(&exports)
     }
 
     /// Evaluates a module and returns its declarations.
     fn module(
         &mut self,
         node: &PlannedNode,
-        module: &Module,
+        module: &ModuleContent,
         space: &ModuleScope<'_>,
     ) -> Option<Catalogue<'static>> {
         self.files += module.files.len();

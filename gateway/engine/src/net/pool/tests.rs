@@ -13,10 +13,10 @@ use super::*;
 use crate::net::{
     client_certificates::ClientCertificates,
     dial,
-    tls::{ClientTls, Pem, ServerTls, Settings as TlsSettings},
+    tls::{ClientTls, PemSource, ServerTls, TlsSettings},
 };
 
-fn pool(dial: dial::Settings) -> Pool {
+fn pool(dial: dial::Settings) -> ConnectionPool {
     let settings = Settings {
         dial: dial::Settings::default(),
         idle_per_host: 10,
@@ -25,11 +25,14 @@ fn pool(dial: dial::Settings) -> Pool {
         ping_timeout: Duration::from_secs(10),
         cookies: false,
     };
-    Pool::new(Dialer::new(dial), &settings)
+    ConnectionPool::new(Dialer::new(dial), &settings)
 }
 
 /// Sends a request, and waits until its connection is back in the pool.
-async fn ask(pool: &Pool, request: Request<Full<Bytes>>) -> Result<StatusCode, NoResponseError> {
+async fn send_request(
+    pool: &ConnectionPool,
+    request: Request<Full<Bytes>>,
+) -> Result<StatusCode, NoResponseError> {
     let answered = async {
         let response = pool.send(request).await?;
         let status = response.status();
@@ -94,18 +97,20 @@ async fn idempotent_requests_are_resent_after_a_stale_connection() {
     let url = format!("http://{address}/");
     for _ in 0..3 {
         assert_eq!(
-            ask(&pool, request(Method::GET, &url)).await.unwrap(),
+            send_request(&pool, request(Method::GET, &url))
+                .await
+                .unwrap(),
             StatusCode::OK
         );
     }
-    let lost = ask(&pool, request(Method::POST, &url)).await;
+    let lost = send_request(&pool, request(Method::POST, &url)).await;
     assert!(lost.is_err(), "the request may have been processed");
     let mut repeatable = request(Method::POST, &url);
     let key = HeaderValue::from_static("1");
     repeatable.headers_mut().insert("Idempotency-Key", key);
     for _ in 0..2 {
         assert_eq!(
-            ask(&pool, repeatable.clone()).await.unwrap(),
+            send_request(&pool, repeatable.clone()).await.unwrap(),
             StatusCode::OK
         );
     }
@@ -129,7 +134,9 @@ async fn failing_connection_is_replaced() {
         let url = format!("http://{address}/");
         let mut statuses = Vec::new();
         for _ in 0..4 {
-            let status = ask(&pool, request(Method::POST, &url)).await.unwrap();
+            let status = send_request(&pool, request(Method::POST, &url))
+                .await
+                .unwrap();
             statuses.push(status.as_u16());
         }
         assert_eq!(statuses, expected);
@@ -150,7 +157,7 @@ async fn requests_wait_at_the_connection_limit() {
         ..dial::Settings::default()
     });
     let url = format!("http://{address}/");
-    let all = (0..20).map(|_| ask(&pool, request(Method::POST, &url)));
+    let all = (0..20).map(|_| send_request(&pool, request(Method::POST, &url)));
     for answer in futures::future::join_all(all).await {
         assert_eq!(answer.unwrap(), StatusCode::OK);
     }
@@ -159,10 +166,10 @@ async fn requests_wait_at_the_connection_limit() {
 #[tokio::test]
 async fn stream_limit_opens_another_connection() {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-    let certificate = Pem::Text(made.cert.pem());
+    let certificate = PemSource::Text(made.cert.pem());
     let server = TlsSettings {
         certificate: Some(certificate.clone()),
-        key: Some(Pem::Text(made.signing_key.serialize_pem())),
+        key: Some(PemSource::Text(made.signing_key.serialize_pem())),
         ..TlsSettings::default()
     };
     let server = ServerTls::new(server, ClientCertificates::Unasked, &["h2"]).unwrap();
@@ -219,8 +226,8 @@ async fn stream_limit_opens_another_connection() {
 async fn certificate_change_replaces_connections() {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let server = TlsSettings {
-        certificate: Some(Pem::Text(made.cert.pem())),
-        key: Some(Pem::Text(made.signing_key.serialize_pem())),
+        certificate: Some(PemSource::Text(made.cert.pem())),
+        key: Some(PemSource::Text(made.signing_key.serialize_pem())),
         ..TlsSettings::default()
     };
     let server = ServerTls::new(server, ClientCertificates::Unasked, &[]).unwrap();
@@ -243,7 +250,7 @@ async fn certificate_change_replaces_connections() {
     let path = folder.path().join("ca.pem");
     std::fs::write(&path, made.cert.pem()).unwrap();
     let settings = TlsSettings {
-        ca: Some(Pem::File(path.clone())),
+        ca: Some(PemSource::File(path.clone())),
         reload_interval: Duration::from_nanos(1),
         ..TlsSettings::default()
     };
@@ -256,7 +263,7 @@ async fn certificate_change_replaces_connections() {
         if expected == 2 && connections.load(Ordering::Relaxed) == 1 {
             std::fs::write(&path, format!("{}\n", made.cert.pem())).unwrap();
         }
-        let status = ask(&pool, request(Method::POST, &url)).await;
+        let status = send_request(&pool, request(Method::POST, &url)).await;
         assert_eq!(status.unwrap(), StatusCode::OK);
         assert_eq!(connections.load(Ordering::Relaxed), expected);
     }
@@ -276,7 +283,7 @@ async fn unusual_response_headers_are_accepted() {
         })
         .await;
         let request = request(Method::GET, &format!("http://{address}/"));
-        let status = ask(&pool(dial::Settings::default()), request).await;
+        let status = send_request(&pool(dial::Settings::default()), request).await;
         assert_eq!(status.unwrap(), StatusCode::OK, "{headers}");
     }
 }

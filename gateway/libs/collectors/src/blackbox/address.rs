@@ -9,20 +9,20 @@ use hickory_resolver::{TokioResolver, net::runtime::TokioRuntimeProvider};
 use tokio::time::Instant;
 
 use super::{
-    report::{Gauge, Report, Step},
-    settings::Protocol,
+    report::{ProbeGauge, ProbeReport, ProbeStep},
+    settings::IpProtocol,
 };
 use crate::BoxError;
 
-const LOOKUP_TIME: Gauge = Gauge::new(
+const LOOKUP_TIME: ProbeGauge = ProbeGauge::new(
     "probe_dns_lookup_time_seconds",
     "Time spent resolving the target, in seconds.",
 );
-const IP_PROTOCOL: Gauge = Gauge::new(
+const IP_PROTOCOL: ProbeGauge = ProbeGauge::new(
     "probe_ip_protocol",
     "IP version of the probed address: 4 or 6.",
 );
-const IP_HASH: Gauge = Gauge::new(
+const IP_HASH: ProbeGauge = ProbeGauge::new(
     "probe_ip_addr_hash",
     "Hash of the probed IP address, which changes when the address does.",
 );
@@ -45,13 +45,13 @@ pub(crate) enum LookupError {
 /// Fails if the host has no address of an allowed IP version.
 pub(super) async fn find(
     host: &str,
-    protocol: &Protocol,
-    report: &mut Report,
+    protocol: &IpProtocol,
+    report: &mut ProbeReport,
 ) -> Result<(SocketAddr, Duration), LookupError> {
     for gauge in [&LOOKUP_TIME, &IP_PROTOCOL, &IP_HASH] {
         report.set(gauge, 0.0);
     }
-    report.begin(Step::Lookup);
+    report.begin(ProbeStep::Lookup);
     let begun = Instant::now();
     let found = lookup(host).await;
     let took = begun.elapsed();
@@ -65,7 +65,7 @@ pub(super) async fn find(
     })?;
     report.set(&IP_PROTOCOL, if address.is_ipv4() { 4.0 } else { 6.0 });
     report.set(&IP_HASH, hash(address.ip()));
-    report.begin(Step::Connect);
+    report.begin(ProbeStep::Connect);
     Ok((address, took))
 }
 
@@ -120,7 +120,7 @@ fn literal(host: &str) -> Option<SocketAddr> {
     Some(SocketAddrV6::new(ip.parse().ok()?, 0, 0, scope).into())
 }
 
-fn choose(found: &[SocketAddr], protocol: &Protocol) -> Option<SocketAddr> {
+fn choose(found: &[SocketAddr], protocol: &IpProtocol) -> Option<SocketAddr> {
     let wanted = |address: &&SocketAddr| address.is_ipv4() == protocol.prefers_ip4;
     let others = found.iter().filter(|_| protocol.falls_back);
     found
@@ -156,7 +156,7 @@ mod tests {
             ("ip4", true, &[], None),
         ];
         for (preferred, falls_back, found, expected) in table {
-            let protocol = Protocol::new(preferred, falls_back);
+            let protocol = IpProtocol::new(preferred, falls_back);
             assert_eq!(choose(found, &protocol), expected, "{protocol:?}");
         }
     }

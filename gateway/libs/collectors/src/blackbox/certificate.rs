@@ -9,22 +9,22 @@ use x509_parser::{
     x509::{AttributeTypeAndValue, X509Name},
 };
 
-use super::report::{Gauge, Report};
+use super::report::{ProbeGauge, ProbeReport};
 
-const EARLIEST_EXPIRY: Gauge = Gauge::new(
+const EARLIEST_EXPIRY: ProbeGauge = ProbeGauge::new(
     "probe_ssl_earliest_cert_expiry",
     "Unix time at which the first of the server's certificates expires.",
 );
-const LAST_EXPIRY: Gauge = Gauge::new(
+const LAST_EXPIRY: ProbeGauge = ProbeGauge::new(
     "probe_ssl_last_chain_expiry_timestamp_seconds",
     "Unix time at which the longest-lived verified certificate chain expires.",
 );
-const INFORMATION: Gauge = Gauge::new(
+const INFORMATION: ProbeGauge = ProbeGauge::new(
     "probe_ssl_last_chain_info",
     "Fingerprint, issuer and names of the server certificate.",
 );
-pub(super) const VERSION: Gauge =
-    Gauge::new("probe_tls_version_info", "The negotiated TLS version.");
+pub(super) const VERSION: ProbeGauge =
+    ProbeGauge::new("probe_tls_version_info", "The negotiated TLS version.");
 
 /// Go's zero time, which blackbox_exporter reports if no chain was verified.
 const NO_TIME: f64 = -62_135_596_800.0;
@@ -40,7 +40,7 @@ pub(super) fn validity(certificate: &CertificateDer<'_>) -> Option<(i64, i64)> {
 }
 
 /// Reports the certificates that a server presented, leaf first.
-pub(super) fn report_certificates(report: &mut Report, shown: &[CertificateDer<'_>]) {
+pub(super) fn report_certificates(report: &mut ProbeReport, shown: &[CertificateDer<'_>]) {
     let earliest = shown.iter().filter_map(validity).map(|(_, until)| until);
     if let Some(earliest) = earliest.min() {
         report.set(&EARLIEST_EXPIRY, earliest as f64);
@@ -59,7 +59,7 @@ pub(super) fn report_certificates(report: &mut Report, shown: &[CertificateDer<'
 }
 
 /// Reports the latest expiry among the verified chains.
-pub(super) fn report_last_expiry(report: &mut Report, chains: &[i64]) {
+pub(super) fn report_last_expiry(report: &mut ProbeReport, chains: &[i64]) {
     let last = chains.iter().max().map_or(NO_TIME, |last| *last as f64);
     report.set(&LAST_EXPIRY, last);
 }

@@ -14,23 +14,23 @@ use tonic::{
 
 use super::{
     address,
-    report::{Gauge, Report, Step},
-    settings::{Check, Protocol, SettingsError, null_as_default},
+    report::{ProbeGauge, ProbeReport, ProbeStep},
+    settings::{IpProtocol, SettingsError, ValidateSettings, null_as_default},
     tcp::{connect, split},
-    tls::{Handshake, TlsSettings, encrypt},
+    tls::{HandshakeResult, TlsSettings, encrypt},
 };
 use crate::rpc;
 
-const DURATION: Gauge = Gauge::new(
+const DURATION: ProbeGauge = ProbeGauge::new(
     "probe_grpc_duration_seconds",
     "Time spent in each phase of the gRPC probe, in seconds.",
 );
-const SSL: Gauge = Gauge::new("probe_grpc_ssl", "Whether the connection used TLS.");
-const STATUS: Gauge = Gauge::new(
+const SSL: ProbeGauge = ProbeGauge::new("probe_grpc_ssl", "Whether the connection used TLS.");
+const STATUS: ProbeGauge = ProbeGauge::new(
     "probe_grpc_status_code",
     "gRPC status code of the health check.",
 );
-const HEALTH: Gauge = Gauge::new(
+const HEALTH: ProbeGauge = ProbeGauge::new(
     "probe_grpc_healthcheck_response",
     "Serving status that the health check returned.",
 );
@@ -92,14 +92,18 @@ struct HealthResponse {
     status: i32,
 }
 
-impl Check for GrpcSettings {
+impl ValidateSettings for GrpcSettings {
     fn check(&self) -> Result<(), SettingsError> {
         self.tls_config.check()
     }
 }
 
 impl GrpcSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), GrpcError> {
+    pub(super) async fn probe(
+        &self,
+        target: &str,
+        report: &mut ProbeReport,
+    ) -> Result<(), GrpcError> {
         report.add(&DURATION, "resolve", 0.0);
         report.set(&SSL, 0.0);
         report.set(&STATUS, 0.0);
@@ -110,7 +114,7 @@ impl GrpcSettings {
         let target = target.split('/').next().unwrap_or_default();
         let usual = if self.tls { 443 } else { 80 };
         let (host, port) = split(target).unwrap_or((target.trim_matches(['[', ']']), usual));
-        let protocol = Protocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
+        let protocol = IpProtocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
         let (mut address, took) = address::find(host, &protocol, report).await?;
         address.set_port(port);
         report.add(&DURATION, "resolve", took.as_secs_f64());
@@ -122,7 +126,7 @@ impl GrpcSettings {
         let begun = Instant::now();
         let asked = async {
             let stream = connect(address, "").await.map_err(unavailable)?;
-            report.begin(Step::Answer);
+            report.begin(ProbeStep::Answer);
             if !self.tls {
                 return self.check_health(stream, target).await;
             }
@@ -146,7 +150,7 @@ impl GrpcSettings {
         }
     }
 
-    fn report_tls(&self, handshake: &Handshake, report: &mut Report) {
+    fn report_tls(&self, handshake: &HandshakeResult, report: &mut ProbeReport) {
         report.set(&SSL, 1.0);
         handshake.report(report);
     }

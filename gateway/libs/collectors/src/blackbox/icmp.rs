@@ -22,16 +22,16 @@ use tokio::{io::Interest, net::UdpSocket, time::Instant};
 
 use super::{
     address,
-    report::{Gauge, Report, Step},
-    settings::{Check, Protocol, SettingsError},
+    report::{ProbeGauge, ProbeReport, ProbeStep},
+    settings::{IpProtocol, SettingsError, ValidateSettings},
     tcp::source_address,
 };
 
-const DURATION: Gauge = Gauge::new(
+const DURATION: ProbeGauge = ProbeGauge::new(
     "probe_icmp_duration_seconds",
     "Time spent in each phase of the ICMP probe, in seconds.",
 );
-const HOP_LIMIT: Gauge = Gauge::new(
+const HOP_LIMIT: ProbeGauge = ProbeGauge::new(
     "probe_icmp_reply_hop_limit",
     "Hop limit or TTL of the echo reply.",
 );
@@ -84,7 +84,7 @@ impl Default for IcmpSettings {
     }
 }
 
-impl Check for IcmpSettings {
+impl ValidateSettings for IcmpSettings {
     fn check(&self) -> Result<(), SettingsError> {
         match self.ttl {
             ..0 => Err(SettingsError::Constraint("\"ttl\" cannot be negative")),
@@ -98,18 +98,22 @@ impl Check for IcmpSettings {
 }
 
 impl IcmpSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), IcmpError> {
+    pub(super) async fn probe(
+        &self,
+        target: &str,
+        report: &mut ProbeReport,
+    ) -> Result<(), IcmpError> {
         for phase in ["resolve", "setup", "rtt"] {
             report.add(&DURATION, phase, 0.0);
         }
-        let protocol = Protocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
+        let protocol = IpProtocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
         let (address, took) = address::find(target, &protocol, report).await?;
         report.add(&DURATION, "resolve", took.as_secs_f64());
         let begun = Instant::now();
-        let socket = Socket::open(address, self).map_err(IcmpError::Open)?;
+        let socket = IcmpSocket::open(address, self).map_err(IcmpError::Open)?;
         let request = self.request(&socket);
         report.add(&DURATION, "setup", begun.elapsed().as_secs_f64());
-        report.begin(Step::Answer);
+        report.begin(ProbeStep::Answer);
         let (took, hops) = socket
             .exchange(&request)
             .await
@@ -124,7 +128,7 @@ impl IcmpSettings {
         Ok(())
     }
 
-    fn request(&self, socket: &Socket) -> Vec<u8> {
+    fn request(&self, socket: &IcmpSocket) -> Vec<u8> {
         let size = match self.payload_size {
             0 => PAYLOAD.len(),
             size => size,
@@ -151,7 +155,7 @@ impl IcmpSettings {
 }
 
 /// An ICMP socket for one host.
-struct Socket {
+struct IcmpSocket {
     /// Not a UDP socket: the type only provides readiness through tokio.
     socket: UdpSocket,
     address: SocketAddr,
@@ -159,7 +163,7 @@ struct Socket {
     is_raw: bool,
 }
 
-impl Socket {
+impl IcmpSocket {
     fn open(address: SocketAddr, settings: &IcmpSettings) -> io::Result<Self> {
         let (family, protocol) = match address {
             SocketAddr::V4(_) => (AddressFamily::Inet, SockProtocol::Icmp),

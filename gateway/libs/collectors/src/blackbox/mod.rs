@@ -2,12 +2,12 @@
 
 mod address;
 mod certificate;
-mod dialogue;
 mod dns;
 mod grpc;
 mod http;
 mod icmp;
 mod modules;
+mod query_response;
 mod report;
 mod settings;
 mod tcp;
@@ -18,16 +18,16 @@ use std::{pin::Pin, time::Duration};
 use protos::prometheus::exposition::Exposition;
 use tokio::time::{Instant, timeout};
 
-pub use modules::Modules;
+pub use modules::ProbeModules;
 
 use self::{
-    modules::Module,
-    report::{Gauge, Report},
+    modules::ProbeModule,
+    report::{ProbeGauge, ProbeReport},
 };
 use crate::BoxError;
 
-const SUCCESS: Gauge = Gauge::new("probe_success", "Whether the probe succeeded.");
-const DURATION: Gauge = Gauge::new(
+const SUCCESS: ProbeGauge = ProbeGauge::new("probe_success", "Whether the probe succeeded.");
+const DURATION: ProbeGauge = ProbeGauge::new(
     "probe_duration_seconds",
     "Total duration of the probe, in seconds.",
 );
@@ -65,7 +65,7 @@ pub enum ProbeError {
 
 /// The parameters of one probe.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Request<'a> {
+pub struct ProbeRequest<'a> {
     /// The module's name; [`DEFAULT_MODULE`] if it is empty.
     pub module: &'a str,
     /// A URL, a host or `host:port`, depending on the prober.
@@ -76,7 +76,7 @@ pub struct Request<'a> {
     pub patience: Option<Duration>,
 }
 
-impl Modules {
+impl ProbeModules {
     /// Runs a probe and writes its metrics. `offset` is subtracted from the scrape timeout. Returns
     /// the reason if the probe failed.
     ///
@@ -84,7 +84,7 @@ impl Modules {
     /// Fails if the target is missing, or the module or prober is unknown.
     pub async fn probe(
         &self,
-        request: Request<'_>,
+        request: ProbeRequest<'_>,
         offset: Duration,
         page: &mut Exposition,
     ) -> Result<Option<ProbeError>, InvalidRequestError> {
@@ -99,7 +99,7 @@ impl Modules {
         }
         let module = module.with_hostname(request.hostname)?;
         let time = time(request.patience, module.timeout, offset);
-        let (begun, mut report) = (Instant::now(), Report::default());
+        let (begun, mut report) = (Instant::now(), ProbeReport::default());
         report.set(&SUCCESS, 0.0);
         // Boxed because the future is large.
         let probing: Pin<Box<dyn Future<Output = _> + Send + '_>> =
@@ -119,7 +119,7 @@ impl Modules {
     }
 }
 
-impl Module {
+impl ProbeModule {
     /// Applies the `hostname` parameter to a copy of the module.
     fn with_hostname(&self, hostname: &str) -> Result<Self, InvalidRequestError> {
         let mut module = self.clone();
@@ -151,7 +151,7 @@ impl Module {
     async fn probe(
         &self,
         target: &str,
-        report: &mut Report,
+        report: &mut ProbeReport,
     ) -> Result<Result<(), BoxError>, InvalidRequestError> {
         Ok(match &*self.prober {
             "http" => self.http.probe(target, report).await.map_err(Into::into),

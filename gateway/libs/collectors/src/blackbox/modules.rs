@@ -17,15 +17,15 @@ use super::{
 /// Modules by name.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Modules {
+pub struct ProbeModules {
     #[serde(deserialize_with = "null_as_default")]
-    modules: BTreeMap<String, Module>,
+    modules: BTreeMap<String, ProbeModule>,
 }
 
 /// A prober and its settings.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Module {
+pub(super) struct ProbeModule {
     pub(super) prober: String,
     /// Probe timeout. If zero, the scrape timeout applies.
     #[serde(deserialize_with = "duration")]
@@ -44,7 +44,7 @@ pub(super) struct Module {
     pub(super) unix: UnixSettings,
 }
 
-impl Modules {
+impl ProbeModules {
     /// Parses a configuration.
     ///
     /// # Errors
@@ -62,7 +62,7 @@ impl Modules {
         self.modules.keys().map(|name| &**name)
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<&Module> {
+    pub(super) fn get(&self, name: &str) -> Option<&ProbeModule> {
         self.modules.get(name)
     }
 }

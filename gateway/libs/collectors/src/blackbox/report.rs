@@ -6,12 +6,12 @@ use protos::prometheus::{MetricKind, exposition::Exposition};
 
 /// The name and HELP text of a probe metric. All of them are gauges.
 #[derive(Debug)]
-pub(super) struct Gauge {
+pub(super) struct ProbeGauge {
     pub(super) name: &'static str,
     pub(super) help: &'static str,
 }
 
-impl Gauge {
+impl ProbeGauge {
     pub(super) const fn new(name: &'static str, help: &'static str) -> Self {
         Self { name, help }
     }
@@ -19,14 +19,14 @@ impl Gauge {
 
 /// The metrics of a probe, and its current step.
 #[derive(Debug, Default)]
-pub(super) struct Report {
+pub(super) struct ProbeReport {
     families: BTreeMap<&'static str, GaugeFamily>,
-    step: Step,
+    step: ProbeStep,
 }
 
 /// The current step of a probe, for the timeout message.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Step {
+pub(super) enum ProbeStep {
     Lookup,
     Connect,
     Tls,
@@ -40,7 +40,7 @@ struct GaugeFamily {
     samples: BTreeMap<Vec<(String, String)>, f64>,
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for ProbeStep {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Self::Lookup => "while resolving the host",
@@ -51,25 +51,25 @@ impl fmt::Display for Step {
     }
 }
 
-impl Report {
-    pub(super) fn begin(&mut self, step: Step) {
+impl ProbeReport {
+    pub(super) fn begin(&mut self, step: ProbeStep) {
         self.step = step;
     }
 
-    pub(super) fn step(&self) -> Step {
+    pub(super) fn step(&self) -> ProbeStep {
         self.step
     }
 
-    pub(super) fn set(&mut self, gauge: &Gauge, value: f64) {
+    pub(super) fn set(&mut self, gauge: &ProbeGauge, value: f64) {
         self.set_with(gauge, &[], value);
     }
 
-    pub(super) fn set_with(&mut self, gauge: &Gauge, labels: &[(&str, &str)], value: f64) {
+    pub(super) fn set_with(&mut self, gauge: &ProbeGauge, labels: &[(&str, &str)], value: f64) {
         *self.sample(gauge, labels) = value;
     }
 
     /// Adds to the duration of a phase. Adding zero creates the series.
-    pub(super) fn add(&mut self, gauge: &Gauge, phase: &str, seconds: f64) {
+    pub(super) fn add(&mut self, gauge: &ProbeGauge, phase: &str, seconds: f64) {
         *self.sample(gauge, &[("phase", phase)]) += seconds;
     }
 
@@ -86,7 +86,7 @@ impl Report {
         }
     }
 
-    fn sample(&mut self, gauge: &Gauge, labels: &[(&str, &str)]) -> &mut f64 {
+    fn sample(&mut self, gauge: &ProbeGauge, labels: &[(&str, &str)]) -> &mut f64 {
         let family = self
             .families
             .entry(gauge.name)

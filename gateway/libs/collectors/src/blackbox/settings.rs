@@ -39,9 +39,9 @@ impl FileError {
 
 /// An unanchored regular expression in Go's syntax.
 #[derive(Clone)]
-pub(crate) struct Pattern(Regex);
+pub(crate) struct RegexPattern(Regex);
 
-impl Pattern {
+impl RegexPattern {
     /// Compiles a regular expression.
     pub(super) fn new(source: &str) -> Result<Self, PatternError> {
         let invalid = |error: BoxError| PatternError {
@@ -74,13 +74,13 @@ impl Pattern {
     }
 }
 
-impl fmt::Debug for Pattern {
+impl fmt::Debug for RegexPattern {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{:?}", self.0.as_str())
     }
 }
 
-impl<'de> Deserialize<'de> for Pattern {
+impl<'de> Deserialize<'de> for RegexPattern {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let source = String::deserialize(deserializer)?;
         Self::new(&source).map_err(D::Error::custom)
@@ -126,13 +126,17 @@ pub(crate) enum SettingsError {
 }
 
 /// Settings that need validation after parsing.
-pub(super) trait Check {
+pub(super) trait ValidateSettings {
     /// Rejects conflicting settings, with the messages of blackbox_exporter.
     fn check(&self) -> Result<(), SettingsError>;
 }
 
 /// Deserializes and validates a prober's section. An empty section gives the defaults.
-pub(super) fn checked<'de, D: Deserializer<'de>, T: Deserialize<'de> + Check + Default>(
+pub(super) fn checked<
+    'de,
+    D: Deserializer<'de>,
+    T: Deserialize<'de> + ValidateSettings + Default,
+>(
     deserializer: D,
 ) -> Result<T, D::Error> {
     let Some(settings) = Option::<T>::deserialize(deserializer)? else {
@@ -169,14 +173,14 @@ pub(super) fn secret_or_file(secret: &Secret, file: &str) -> Result<Secret, File
 
 /// The IP version preference of a module.
 #[derive(Clone, Debug)]
-pub(super) struct Protocol {
+pub(super) struct IpProtocol {
     /// Whether IPv4 is preferred over IPv6.
     pub(super) prefers_ip4: bool,
     /// Whether to use the other version if the host has no address of the preferred one.
     pub(super) falls_back: bool,
 }
 
-impl Protocol {
+impl IpProtocol {
     /// Any value other than empty or `ip6` selects IPv4.
     pub(super) fn new(preferred: &str, falls_back: bool) -> Self {
         let prefers_ip4 = !matches!(preferred, "" | "ip6");

@@ -10,9 +10,9 @@ use tokio::net::{TcpSocket, TcpStream, UnixStream};
 
 use super::{
     address,
-    dialogue::{DialogueError, FAILED_BY_REGEX, Step, run_steps},
-    report::Report,
-    settings::{Check, Protocol, SettingsError, null_as_default},
+    query_response::{DialogueError, FAILED_BY_REGEX, QueryResponse, run_steps},
+    report::ProbeReport,
+    settings::{IpProtocol, SettingsError, ValidateSettings, null_as_default},
     tls::TlsSettings,
 };
 
@@ -55,7 +55,7 @@ pub(super) struct TcpSettings {
     ip_protocol_fallback: bool,
     source_ip_address: String,
     #[serde(deserialize_with = "null_as_default")]
-    query_response: Vec<Step>,
+    query_response: Vec<QueryResponse>,
     tls: bool,
     #[serde(deserialize_with = "null_as_default")]
     pub(super) tls_config: TlsSettings,
@@ -66,7 +66,7 @@ pub(super) struct TcpSettings {
 #[serde(default, deny_unknown_fields)]
 pub(super) struct UnixSettings {
     #[serde(deserialize_with = "null_as_default")]
-    query_response: Vec<Step>,
+    query_response: Vec<QueryResponse>,
     tls: bool,
     #[serde(deserialize_with = "null_as_default")]
     tls_config: TlsSettings,
@@ -85,18 +85,24 @@ impl Default for TcpSettings {
     }
 }
 
-impl Check for TcpSettings {
+impl ValidateSettings for TcpSettings {
     fn check(&self) -> Result<(), SettingsError> {
         self.tls_config.check()?;
-        self.query_response.iter().try_for_each(Step::check)
+        self.query_response
+            .iter()
+            .try_for_each(QueryResponse::check)
     }
 }
 
 impl TcpSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), TcpError> {
+    pub(super) async fn probe(
+        &self,
+        target: &str,
+        report: &mut ProbeReport,
+    ) -> Result<(), TcpError> {
         report.set(&FAILED_BY_REGEX, 0.0);
         let (host, port) = split(target).ok_or_else(|| TcpError::Target(target.to_owned()))?;
-        let protocol = Protocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
+        let protocol = IpProtocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
         let (mut address, _) = address::find(host, &protocol, report).await?;
         address.set_port(port);
         let stream = connect(address, &self.source_ip_address).await?;
@@ -105,15 +111,21 @@ impl TcpSettings {
     }
 }
 
-impl Check for UnixSettings {
+impl ValidateSettings for UnixSettings {
     fn check(&self) -> Result<(), SettingsError> {
         self.tls_config.check()?;
-        self.query_response.iter().try_for_each(Step::check)
+        self.query_response
+            .iter()
+            .try_for_each(QueryResponse::check)
     }
 }
 
 impl UnixSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), TcpError> {
+    pub(super) async fn probe(
+        &self,
+        target: &str,
+        report: &mut ProbeReport,
+    ) -> Result<(), TcpError> {
         report.set(&FAILED_BY_REGEX, 0.0);
         let stream = UnixStream::connect(target).await;
         let stream = stream.map_err(|source| TcpError::UnixConnect {

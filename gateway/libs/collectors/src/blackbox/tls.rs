@@ -33,14 +33,14 @@ use webpki::EndEntityCert;
 
 use super::{
     certificate,
-    report::{Report, Step},
+    report::{ProbeReport, ProbeStep},
     settings::{FileError, SettingsError, secret},
 };
 use crate::x509;
 
 /// The system's CAs, loaded once as in blackbox_exporter.
-static SYSTEM_ROOTS: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
-    Arc::new(Authorities::of(
+static SYSTEM_ROOTS: LazyLock<Arc<TrustedRoots>> = LazyLock::new(|| {
+    Arc::new(TrustedRoots::of(
         rustls_native_certs::load_native_certs().certs,
     ))
 });
@@ -137,11 +137,11 @@ impl TlsSettings {
         within.map(|(_, version)| version).collect()
     }
 
-    fn authorities(&self) -> Result<Arc<Authorities>, TlsError> {
+    fn trusted_roots(&self) -> Result<Arc<TrustedRoots>, TlsError> {
         if self.ca.is_empty() && self.ca_file.is_empty() {
             return Ok(SYSTEM_ROOTS.clone());
         }
-        let found = Authorities::of(certificates(&self.ca, &self.ca_file)?);
+        let found = TrustedRoots::of(certificates(&self.ca, &self.ca_file)?);
         if found.store.is_empty() {
             Err(TlsError::NoAuthority)
         } else {
@@ -190,8 +190,8 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     settings: &TlsSettings,
     host: &str,
     protocols: &[&str],
-    report: &mut Report,
-) -> Result<(TlsStream<S>, Handshake), TlsError> {
+    report: &mut ProbeReport,
+) -> Result<(TlsStream<S>, HandshakeResult), TlsError> {
     let name = match &*settings.server_name {
         "" => host,
         name => name,
@@ -201,24 +201,24 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
         ServerName::try_from(name.to_owned()).map_err(|_| TlsError::ServerName(name.to_owned()))?;
     let watcher = Arc::new(RecordingVerifier {
         provider: PROVIDER.clone(),
-        authorities: settings.authorities()?,
+        authorities: settings.trusted_roots()?,
         trusts_all: settings.insecure_skip_verify,
         shown: Mutex::default(),
     });
     let config = settings.config(watcher.clone(), protocols)?;
     let connector = TlsConnector::from(Arc::new(config));
-    report.begin(Step::Tls);
+    report.begin(ProbeStep::Tls);
     let stream = connector.connect(name, stream).await;
     let shown = watcher.shown.lock();
     let shown = std::mem::take(&mut *shown.unwrap_or_else(PoisonError::into_inner));
-    let mut handshake = Handshake {
+    let mut handshake = HandshakeResult {
         shown,
         version: None,
         is_http2: false,
     };
     match stream {
         Ok(stream) => {
-            report.begin(Step::Answer);
+            report.begin(ProbeStep::Answer);
             let connection = stream.get_ref().1;
             handshake.version = connection.protocol_version();
             handshake.is_http2 = connection.alpn_protocol() == Some(b"h2");
@@ -236,15 +236,15 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> =
 
 /// The result of a TLS handshake.
 #[derive(Debug)]
-pub(super) struct Handshake {
+pub(super) struct HandshakeResult {
     shown: PeerCertificates,
     version: Option<ProtocolVersion>,
     pub(super) is_http2: bool,
 }
 
-impl Handshake {
+impl HandshakeResult {
     /// Reports all TLS metrics.
-    pub(super) fn report(&self, report: &mut Report) {
+    pub(super) fn report(&self, report: &mut ProbeReport) {
         self.report_rejected(report);
         let version = match self.version {
             Some(ProtocolVersion::TLSv1_2) => "TLS 1.2",
@@ -256,19 +256,19 @@ impl Handshake {
     }
 
     /// Reports the metrics that do not depend on successful verification.
-    fn report_rejected(&self, report: &mut Report) {
+    fn report_rejected(&self, report: &mut ProbeReport) {
         certificate::report_certificates(report, &self.shown.certificates);
     }
 }
 
 /// Trusted CAs. The full certificates are kept for their expiry times.
 #[derive(Debug)]
-struct Authorities {
+struct TrustedRoots {
     store: Arc<RootCertStore>,
     certificates: Vec<CertificateDer<'static>>,
 }
 
-impl Authorities {
+impl TrustedRoots {
     /// Skips certificates that cannot be parsed, which system stores often contain.
     fn of(found: Vec<CertificateDer<'static>>) -> Self {
         let mut store = RootCertStore::empty();
@@ -294,7 +294,7 @@ struct PeerCertificates {
 #[derive(Debug)]
 struct RecordingVerifier {
     provider: Arc<CryptoProvider>,
-    authorities: Arc<Authorities>,
+    authorities: Arc<TrustedRoots>,
     trusts_all: bool,
     shown: Mutex<PeerCertificates>,
 }

@@ -25,7 +25,7 @@ const PAGES: usize = 1000;
 
 /// An AWS API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Api {
+pub enum AwsApi {
     /// CloudWatch metrics.
     CloudWatch,
     /// The Resource Groups Tagging API.
@@ -36,7 +36,7 @@ pub enum Api {
 
 /// An IAM role to assume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Role {
+pub struct AssumedRole {
     /// The role's ARN. Empty means the default credentials.
     pub arn: String,
     /// External ID to pass when assuming the role.
@@ -47,11 +47,11 @@ pub struct Role {
 #[derive(Clone, Debug)]
 pub struct AwsRequest {
     /// The API to call.
-    pub api: Api,
+    pub api: AwsApi,
     /// The region to call it in.
     pub region: String,
     /// The role to sign the request as.
-    pub role: Role,
+    pub role: AssumedRole,
     /// Value of the `X-Amz-Target` header, or `None` for a form-encoded request.
     pub target: Option<&'static str>,
     /// The JSON or form-encoded body.
@@ -60,9 +60,9 @@ pub struct AwsRequest {
 
 /// Sends requests to AWS.
 #[derive(Clone)]
-pub struct Aws(Arc<dyn Fn(AwsRequest) -> ResponseFuture + Send + Sync>);
+pub struct AwsTransport(Arc<dyn Fn(AwsRequest) -> ResponseFuture + Send + Sync>);
 
-impl Aws {
+impl AwsTransport {
     /// Wraps a function that sends a request. The function must enforce its own timeout.
     pub fn new(
         send_request: impl Fn(AwsRequest) -> ResponseFuture + Send + Sync + 'static,
@@ -71,7 +71,7 @@ impl Aws {
     }
 }
 
-impl fmt::Debug for Aws {
+impl fmt::Debug for AwsTransport {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Aws")
     }
@@ -80,17 +80,17 @@ impl fmt::Debug for Aws {
 /// A client for one region and role.
 #[derive(Clone, Debug)]
 pub(super) struct RegionClient {
-    pub(super) aws: Aws,
+    pub(super) aws: AwsTransport,
     pub(super) region: String,
-    pub(super) role: Role,
-    pub(super) counts: Arc<Counts>,
+    pub(super) role: AssumedRole,
+    pub(super) counts: Arc<RequestCounts>,
 }
 
 /// Request counters, which matter because AWS charges per request.
 #[derive(Debug, Default)]
-pub(super) struct Counts(Mutex<BTreeMap<(&'static str, &'static str), f64>>);
+pub(super) struct RequestCounts(Mutex<BTreeMap<(&'static str, &'static str), f64>>);
 
-impl Counts {
+impl RequestCounts {
     pub(super) fn add(&self, metric: &'static str, name: &'static str, count: f64) {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *counts.entry((metric, name)).or_default() += count;
@@ -136,7 +136,7 @@ pub(super) enum AwsError {
 impl RegionClient {
     async fn send_request(
         &self,
-        api: Api,
+        api: AwsApi,
         target: Option<&'static str>,
         body: Bytes,
     ) -> Result<Bytes, AwsError> {
@@ -179,14 +179,14 @@ impl RegionClient {
     /// Fails if any request fails.
     async fn pages(
         &self,
-        (api, target, name): (Api, &'static str, &'static str),
+        (api, target, name): (AwsApi, &'static str, &'static str),
         mut question: Value,
         (list, token): (&str, &str),
     ) -> Result<Vec<Value>, AwsError> {
         let mut all = Vec::new();
         for _ in 0..PAGES {
             match api {
-                Api::Tagging => self.counts.add(RESOURCES, "", 1.0),
+                AwsApi::Tagging => self.counts.add(RESOURCES, "", 1.0),
                 _ => self.counts.add(REQUESTS, name, 1.0),
             }
             let answer = self
@@ -224,7 +224,7 @@ impl RegionClient {
             question["RecentlyActive"] = "PT3H".into();
         }
         let what = (
-            Api::CloudWatch,
+            AwsApi::CloudWatch,
             "GraniteServiceVersion20100801.ListMetrics",
             "ListMetrics",
         );
@@ -234,7 +234,7 @@ impl RegionClient {
     /// Calls `GetMetricData`, which returns the newest values first.
     pub(super) async fn data(&self, question: Value) -> Result<Vec<Value>, AwsError> {
         let what = (
-            Api::CloudWatch,
+            AwsApi::CloudWatch,
             "GraniteServiceVersion20100801.GetMetricData",
             "GetMetricData",
         );
@@ -245,7 +245,7 @@ impl RegionClient {
     /// Calls `GetMetricStatistics`.
     pub(super) async fn statistics(&self, question: Value) -> Result<Vec<Value>, AwsError> {
         let what = (
-            Api::CloudWatch,
+            AwsApi::CloudWatch,
             "GraniteServiceVersion20100801.GetMetricStatistics",
             "GetMetricStatistics",
         );
@@ -256,7 +256,7 @@ impl RegionClient {
     /// Calls `GetResources`, which returns resources with their tags.
     pub(super) async fn resources(&self, question: Value) -> Result<Vec<Value>, AwsError> {
         let what = (
-            Api::Tagging,
+            AwsApi::Tagging,
             "ResourceGroupsTaggingAPI_20170126.GetResources",
             "GetResources",
         );
@@ -271,7 +271,7 @@ impl RegionClient {
     /// Returns the account ID of the credentials.
     pub(super) async fn account(&self) -> Result<String, AwsError> {
         let form = "Action=GetCallerIdentity&Version=2011-06-15";
-        let answer = self.send_request(Api::Sts, None, Bytes::from_static(form.as_bytes()));
+        let answer = self.send_request(AwsApi::Sts, None, Bytes::from_static(form.as_bytes()));
         let answer = answer.await.map_err(|why| AwsError::Call {
             name: "GetCallerIdentity",
             source: Box::new(why),

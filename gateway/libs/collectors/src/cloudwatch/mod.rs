@@ -10,8 +10,8 @@ mod services;
 #[cfg(test)]
 mod tests;
 
-pub use aws::{Api, Aws, AwsRequest, Role};
-pub use services::Service;
+pub use aws::{AssumedRole, AwsApi, AwsRequest, AwsTransport};
+pub use services::SupportedService;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,9 +23,9 @@ use protos::prometheus::{MetricKind, exposition::Exposition};
 use regex::Regex;
 use serde_json::{Value, json};
 
-use crate::{log_once::LogOnce, page::Page, web::run_concurrently};
-use aws::{AwsError, Counts, RegionClient};
-use resources::{Resource, Resources};
+use crate::{log_once::LogOnce, page::ExpositionWriter, web::run_concurrently};
+use aws::{AwsError, RegionClient, RequestCounts};
+use resources::{TaggedResource, TaggedResources};
 
 /// Maximum concurrent requests per region and role, as upstream.
 const AT_ONCE: usize = 5;
@@ -38,26 +38,26 @@ const VALUES: usize = 25_000;
 
 /// A set of metrics to collect.
 #[derive(Clone, Debug)]
-pub struct Job {
+pub struct CloudWatchJob {
     /// How the metrics are selected.
-    pub kind: Kind,
+    pub kind: JobKind,
     /// Regions to query.
     pub regions: Vec<String>,
     /// Roles to query as.
-    pub roles: Vec<Role>,
+    pub roles: Vec<AssumedRole>,
     /// Labels added to all metrics.
     pub custom_tags: BTreeMap<String, String>,
     /// The metrics to collect.
-    pub metrics: Vec<Metric>,
+    pub metrics: Vec<MetricConfig>,
 }
 
 /// How a job selects its metrics.
 #[derive(Clone, Debug)]
-pub enum Kind {
+pub enum JobKind {
     /// Metrics of all discovered resources of a service.
     Discovery {
         /// The service.
-        service: Service,
+        service: SupportedService,
         /// Required tags, with regular expressions for their values.
         search_tags: Vec<(String, Regex)>,
         /// The exact set of dimensions that metrics must have. Empty allows any.
@@ -91,7 +91,7 @@ pub enum Kind {
 
 /// A metric to collect.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Metric {
+pub struct MetricConfig {
     /// Its name in CloudWatch.
     pub name: String,
     /// `Average`, `Sum`, `Minimum`, `Maximum`, `SampleCount`, or percentiles such as `p99`.
@@ -111,16 +111,16 @@ pub struct Metric {
 /// The CloudWatch collector.
 #[derive(Debug)]
 pub struct CloudWatch {
-    aws: Aws,
-    jobs: Vec<Job>,
+    aws: AwsTransport,
+    jobs: Vec<CloudWatchJob>,
     is_snake: bool,
-    counts: Arc<Counts>,
+    counts: Arc<RequestCounts>,
     said: LogOnce,
 }
 
 /// One statistic of a metric for one resource.
-struct Series<'a> {
-    metric: &'a Metric,
+struct MetricSeries<'a> {
+    metric: &'a MetricConfig,
     statistic: &'a str,
     namespace: &'a str,
     resource: String,
@@ -133,13 +133,13 @@ struct Series<'a> {
 /// The results of a job in one region and role.
 #[derive(Default)]
 struct JobResults<'a> {
-    series: Vec<Series<'a>>,
-    resources: Vec<Resource>,
+    series: Vec<MetricSeries<'a>>,
+    resources: Vec<TaggedResource>,
 }
 
 impl CloudWatch {
     /// Creates the collector. `is_snake` converts label names to snake case.
-    pub fn new(aws: Aws, jobs: Vec<Job>, is_snake: bool) -> Self {
+    pub fn new(aws: AwsTransport, jobs: Vec<CloudWatchJob>, is_snake: bool) -> Self {
         Self {
             aws,
             jobs,
@@ -151,7 +151,7 @@ impl CloudWatch {
 
     /// Runs all jobs in all their regions and roles, and writes the results of those that succeed.
     pub async fn collect(&self, exposition: &mut Exposition) {
-        let page = &mut Page::new(exposition);
+        let page = &mut ExpositionWriter::new(exposition);
         let places = self.jobs.iter().flat_map(|job| {
             let roles = job.roles.iter();
             roles.flat_map(move |role| job.regions.iter().map(move |region| (job, role, region)))
@@ -221,10 +221,10 @@ impl CloudWatch {
 
     fn write(
         &self,
-        series: &Series<'_>,
+        series: &MetricSeries<'_>,
         common: &[(String, String)],
         seen: &mut BTreeSet<(String, Vec<(String, String)>)>,
-        page: &mut Page,
+        page: &mut ExpositionWriter,
     ) {
         let metric = series.metric;
         let (value, time) = match series.value {
@@ -260,9 +260,9 @@ impl CloudWatch {
     fn write_resource(
         &self,
         namespace: &str,
-        resource: &Resource,
+        resource: &TaggedResource,
         seen: &mut BTreeSet<(String, Vec<(String, String)>)>,
-        page: &mut Page,
+        page: &mut ExpositionWriter,
     ) {
         let name = names::metric(namespace, "info", "");
         let mut labels = vec![("name".to_owned(), resource.arn.clone())];
@@ -278,11 +278,11 @@ impl CloudWatch {
 
     async fn run_job<'a>(
         &self,
-        job: &'a Job,
+        job: &'a CloudWatchJob,
         place: &RegionClient,
     ) -> Result<JobResults<'a>, AwsError> {
         match &job.kind {
-            Kind::Static {
+            JobKind::Static {
                 name,
                 namespace,
                 dimensions,
@@ -298,14 +298,15 @@ impl CloudWatch {
                 }
                 Ok(found)
             }
-            Kind::Namespace {
+            JobKind::Namespace {
                 name,
                 namespace,
                 dimensions,
                 is_recent,
             } => {
-                let find =
-                    |metric: &'a Metric| list(place, namespace, metric, dimensions, *is_recent);
+                let find = |metric: &'a MetricConfig| {
+                    list(place, namespace, metric, dimensions, *is_recent)
+                };
                 let listed =
                     run_concurrently(AT_ONCE, job.metrics.iter().map(find).collect()).await;
                 let mut series = Vec::new();
@@ -322,7 +323,7 @@ impl CloudWatch {
                     resources: Vec::new(),
                 })
             }
-            Kind::Discovery {
+            JobKind::Discovery {
                 service,
                 search_tags,
                 dimensions,
@@ -330,9 +331,10 @@ impl CloudWatch {
                 exported_tags,
             } => {
                 let namespace = service.namespace;
-                let resources = Resources::find(place, service, search_tags).await?;
-                let find =
-                    |metric: &'a Metric| list(place, namespace, metric, dimensions, *is_recent);
+                let resources = TaggedResources::find(place, service, search_tags).await?;
+                let find = |metric: &'a MetricConfig| {
+                    list(place, namespace, metric, dimensions, *is_recent)
+                };
                 let listed =
                     run_concurrently(AT_ONCE, job.metrics.iter().map(find).collect()).await;
                 let mut series = Vec::new();
@@ -361,7 +363,7 @@ impl CloudWatch {
     }
 }
 
-impl Kind {
+impl JobKind {
     fn namespace(&self) -> &str {
         match self {
             Self::Discovery { service, .. } => service.namespace,
@@ -376,10 +378,10 @@ type Dimensions = Vec<(String, String)>;
 async fn list<'a>(
     place: &RegionClient,
     namespace: &str,
-    metric: &'a Metric,
+    metric: &'a MetricConfig,
     wanted: &[String],
     is_recent: bool,
-) -> Result<(&'a Metric, Vec<Dimensions>), AwsError> {
+) -> Result<(&'a MetricConfig, Vec<Dimensions>), AwsError> {
     let found = place.list(namespace, &metric.name, is_recent).await?;
     let dimensions = found.iter().map(|found| {
         let dimensions = found["Dimensions"].as_array().into_iter().flatten();
@@ -398,12 +400,12 @@ async fn list<'a>(
 
 /// Builds one series per statistic.
 fn of_metric<'a>(
-    metric: &'a Metric,
+    metric: &'a MetricConfig,
     namespace: &'a str,
     (resource, tags): &(String, Vec<(String, String)>),
     dimensions: &Dimensions,
-) -> Vec<Series<'a>> {
-    let series = metric.statistics.iter().map(|statistic| Series {
+) -> Vec<MetricSeries<'a>> {
+    let series = metric.statistics.iter().map(|statistic| MetricSeries {
         metric,
         statistic,
         namespace,
@@ -417,7 +419,7 @@ fn of_metric<'a>(
 
 /// Returns the query window as Unix times. It is aligned to the period, because only whole periods
 /// are complete.
-fn window(metric: &Metric, length: Duration) -> (u64, u64) {
+fn window(metric: &MetricConfig, length: Duration) -> (u64, u64) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap_or_default().as_secs();
     let period = metric.period.as_secs().max(1);
@@ -433,7 +435,7 @@ fn of_json(dimensions: &[(String, String)]) -> Value {
 }
 
 /// Fetches the values of `series`, batching those with the same period and delay.
-async fn fill(place: &RegionClient, series: &mut [Series<'_>]) -> Result<(), AwsError> {
+async fn fill(place: &RegionClient, series: &mut [MetricSeries<'_>]) -> Result<(), AwsError> {
     let mut groups: BTreeMap<(Duration, Duration), Vec<usize>> = BTreeMap::new();
     for (index, series) in series.iter().enumerate() {
         let key = (series.metric.period, series.metric.delay);
@@ -491,10 +493,10 @@ fn seconds(time: &Value) -> Option<f64> {
 /// Fetches the statistics of a metric with fixed dimensions.
 async fn statistics<'a>(
     place: &RegionClient,
-    metric: &'a Metric,
+    metric: &'a MetricConfig,
     (name, namespace): (&str, &'a str),
     dimensions: &BTreeMap<String, String>,
-) -> Result<Vec<Series<'a>>, AwsError> {
+) -> Result<Vec<MetricSeries<'a>>, AwsError> {
     let dimensions: Dimensions = dimensions.clone().into_iter().collect();
     let (begin, end) = window(metric, metric.length);
     let is_share = |name: &&String| name.starts_with('p');

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{
     aws::{AwsError, RegionClient},
-    services::Service,
+    services::SupportedService,
 };
 
 /// The maximum page size that AWS allows.
@@ -15,15 +15,15 @@ const PER_PAGE: usize = 100;
 
 /// An AWS resource and its tags.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Resource {
+pub(super) struct TaggedResource {
     pub(super) arn: String,
     pub(super) tags: BTreeMap<String, String>,
 }
 
 /// The resources of a service in one region and role.
 #[derive(Debug, Default)]
-pub(super) struct Resources {
-    pub(super) all: Vec<Resource>,
+pub(super) struct TaggedResources {
+    pub(super) all: Vec<TaggedResource>,
     /// An index for each set of dimension names, with the largest sets first.
     by_dimensions: Vec<(Vec<String>, ByValues)>,
 }
@@ -31,14 +31,14 @@ pub(super) struct Resources {
 /// Resource indices by dimension values.
 type ByValues = HashMap<Vec<String>, usize>;
 
-impl Resources {
+impl TaggedResources {
     /// Fetches the resources that match `search_tags`.
     ///
     /// # Errors
     /// Fails if the request fails or no resource matches.
     pub(super) async fn find(
         place: &RegionClient,
-        service: &Service,
+        service: &SupportedService,
         search_tags: &[(String, Regex)],
     ) -> Result<Self, AwsError> {
         if service.resources.is_empty() {
@@ -53,28 +53,28 @@ impl Resources {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let found = found.iter().map(|found| {
             let tags = found["Tags"].as_array().into_iter().flatten();
-            Resource {
+            TaggedResource {
                 arn: text(&found["ResourceARN"]),
                 tags: tags
                     .map(|tag| (text(&tag["Key"]), text(&tag["Value"])))
                     .collect(),
             }
         });
-        let is_wanted = |resource: &Resource| {
+        let is_wanted = |resource: &TaggedResource| {
             let mut tags = search_tags.iter();
             tags.all(|(name, pattern)| {
                 let value = resource.tags.get(name);
                 value.is_some_and(|value| pattern.is_match(value))
             })
         };
-        let all: Vec<Resource> = found.filter(is_wanted).collect();
+        let all: Vec<TaggedResource> = found.filter(is_wanted).collect();
         if all.is_empty() {
             return Err(AwsError::NoResources);
         }
         Ok(Self::new(all, service))
     }
 
-    fn new(all: Vec<Resource>, service: &Service) -> Self {
+    fn new(all: Vec<TaggedResource>, service: &SupportedService) -> Self {
         let mut by_dimensions: Vec<(Vec<String>, HashMap<_, _>)> = service
             .names
             .iter()
@@ -101,7 +101,7 @@ impl Resources {
         &self,
         namespace: &str,
         dimensions: &[(String, String)],
-    ) -> Option<Option<&Resource>> {
+    ) -> Option<Option<&TaggedResource>> {
         let mut is_of_one = false;
         for (names, known) in &self.by_dimensions {
             let value = |name: &String| {

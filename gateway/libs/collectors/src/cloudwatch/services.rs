@@ -123,7 +123,7 @@ Glue glue glue:job :job/{JobName}
 
 /// A namespace that supports discovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Service {
+pub struct SupportedService {
     /// The CloudWatch namespace, such as `AWS/EC2`.
     pub namespace: &'static str,
     /// Resource types in the tagging API. Empty if the service has no tags.
@@ -150,7 +150,7 @@ enum ArnPart {
     Whole(&'static str),
 }
 
-impl Service {
+impl SupportedService {
     /// Looks up a service by namespace or deprecated alias.
     pub fn named(name: &str) -> Option<Self> {
         SERVICES.lines().find_map(|line| {
@@ -297,7 +297,7 @@ mod tests {
             ),
             ("AWS/EC2", "arn:aws:ec2:r:1:volume/v-1", ""),
         ] {
-            let service = Service::named(namespace).unwrap();
+            let service = SupportedService::named(namespace).unwrap();
             let found = service.names.iter().find_map(|name| {
                 let values = name.values(arn)?;
                 let pairs = name.dimensions.iter().zip(values);
@@ -306,6 +306,6 @@ mod tests {
             });
             assert_eq!(found.unwrap_or_default(), expected, "{arn}");
         }
-        assert!(Service::named("AWS/Nothing").is_none());
+        assert!(SupportedService::named("AWS/Nothing").is_none());
     }
 }

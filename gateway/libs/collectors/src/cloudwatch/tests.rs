@@ -14,9 +14,9 @@ const METRICS: &str = r#"{"Metrics": [
     {"Dimensions": [{"Name": "InstanceType", "Value": "m5"}]}]}"#;
 
 /// A mock that throttles the first request and returns the metric list in two pages.
-fn aws() -> Aws {
+fn aws() -> AwsTransport {
     let times = std::sync::atomic::AtomicUsize::new(0);
-    Aws::new(move |question| {
+    AwsTransport::new(move |question| {
         let body = String::from_utf8(question.body.to_vec()).unwrap();
         let asked: Value = serde_json::from_str(&body).unwrap_or_default();
         let target = question.target.unwrap_or_default();
@@ -60,8 +60,8 @@ fn aws() -> Aws {
     })
 }
 
-fn metric(name: &str, statistics: &[&str], has_time: bool) -> Metric {
-    Metric {
+fn metric(name: &str, statistics: &[&str], has_time: bool) -> MetricConfig {
+    MetricConfig {
         name: name.to_owned(),
         statistics: statistics.iter().map(|name| (*name).to_owned()).collect(),
         period: Duration::from_secs(300),
@@ -72,11 +72,11 @@ fn metric(name: &str, statistics: &[&str], has_time: bool) -> Metric {
     }
 }
 
-fn job(kind: Kind, metrics: Vec<Metric>) -> Job {
-    Job {
+fn job(kind: JobKind, metrics: Vec<MetricConfig>) -> CloudWatchJob {
+    CloudWatchJob {
         kind,
         regions: vec!["eu-west-1".to_owned()],
-        roles: vec![Role::default()],
+        roles: vec![AssumedRole::default()],
         custom_tags: BTreeMap::from([("env".to_owned(), "test".to_owned())]),
         metrics,
     }
@@ -84,19 +84,19 @@ fn job(kind: Kind, metrics: Vec<Metric>) -> Job {
 
 #[tokio::test(start_paused = true)]
 async fn metrics_match_yace() {
-    let discovery = Kind::Discovery {
-        service: Service::named("AWS/EC2").unwrap(),
+    let discovery = JobKind::Discovery {
+        service: SupportedService::named("AWS/EC2").unwrap(),
         search_tags: vec![("team".to_owned(), Regex::new("sho.").unwrap())],
         dimensions: Vec::new(),
         is_recent: false,
         exported_tags: vec!["team".to_owned()],
     };
-    let fixed = Kind::Static {
+    let fixed = JobKind::Static {
         name: "queue".to_owned(),
         namespace: "AWS/SQS".to_owned(),
         dimensions: BTreeMap::from([("QueueName".to_owned(), "q".to_owned())]),
     };
-    let own = Kind::Namespace {
+    let own = JobKind::Namespace {
         name: "mine".to_owned(),
         namespace: "Shop".to_owned(),
         dimensions: vec!["InstanceType".to_owned()],

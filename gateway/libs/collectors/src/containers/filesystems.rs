@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::Labels;
+use super::CgroupLabels;
 use crate::{
-    files::{Paths, count},
-    mounts::{Mount, Mounts, mounts},
-    page::Page,
+    files::{HostPaths, count},
+    mounts::{MountInfo, PendingMounts, mounts},
+    page::ExpositionWriter,
 };
 
 /// Timeout for querying a file system.
@@ -18,8 +18,13 @@ const KINDS: [&str; 17] = [
     "reiserfs", "squashfs", "tmpfs", "udf", "vfat", "xfs", "zfs",
 ];
 
-pub(super) fn write_metrics(paths: &Paths, calls: &Mounts, page: &mut Page, labels: &Labels) {
-    let mut chosen: BTreeMap<String, Mount> = BTreeMap::new();
+pub(super) fn write_metrics(
+    paths: &HostPaths,
+    calls: &PendingMounts,
+    page: &mut ExpositionWriter,
+    labels: &CgroupLabels,
+) {
+    let mut chosen: BTreeMap<String, MountInfo> = BTreeMap::new();
     for mut mount in mounts(paths).unwrap_or_default() {
         if mount.kind == "tmpfs" {
             // All tmpfs mounts have the same device name.

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::samples::Samples;
+use super::samples::CgroupSamples;
 use crate::files::{count, number};
 
 /// cgroup v1 reports "no limit" as a value above this.
@@ -23,7 +23,7 @@ pub struct NoHierarchyError(PathBuf);
 
 /// The mounted cgroup hierarchy.
 #[derive(Clone, Debug)]
-pub(super) struct Hierarchy {
+pub(super) struct CgroupHierarchy {
     root: PathBuf,
     top: PathBuf,
     is_unified: bool,
@@ -31,27 +31,27 @@ pub(super) struct Hierarchy {
 
 /// A cgroup.
 #[derive(Debug)]
-pub(super) struct Group<'h> {
+pub(super) struct Cgroup<'h> {
     path: PathBuf,
-    hierarchy: &'h Hierarchy,
+    hierarchy: &'h CgroupHierarchy,
 }
 
 /// CPU and memory usage, which change whenever a cgroup is active. While they are unchanged, its
 /// other files are not read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Activity {
+pub(super) struct CgroupActivity {
     cpu: Option<String>,
     memory: Option<String>,
 }
 
-impl Activity {
+impl CgroupActivity {
     /// Whether both values are available.
     pub(super) fn is_available(&self) -> bool {
         self.cpu.is_some() && self.memory.is_some()
     }
 }
 
-impl Hierarchy {
+impl CgroupHierarchy {
     /// Detects the cgroup version mounted at `root`.
     pub(super) fn at(root: &Path) -> Result<Self, NoHierarchyError> {
         let is_unified = root.join("cgroup.controllers").exists();
@@ -75,8 +75,8 @@ impl Hierarchy {
         &self.top
     }
 
-    pub(super) fn group(&self, path: PathBuf) -> Group<'_> {
-        Group {
+    pub(super) fn group(&self, path: PathBuf) -> Cgroup<'_> {
+        Cgroup {
             path,
             hierarchy: self,
         }
@@ -84,9 +84,9 @@ impl Hierarchy {
 }
 
 /// A file with one name and value per line.
-struct Fields(String);
+struct StatFields(String);
 
-impl Fields {
+impl StatFields {
     fn get(&self, name: &str) -> Option<f64> {
         let value = self.0.lines().find_map(|line| {
             let rest = line.strip_prefix(name)?;
@@ -96,7 +96,7 @@ impl Fields {
     }
 }
 
-impl Group<'_> {
+impl Cgroup<'_> {
     /// Reads a file of a controller. In cgroup v1, each controller has its own tree.
     fn text(&self, controller: &str, file: &str) -> Option<String> {
         let root = &self.hierarchy.root;
@@ -115,8 +115,8 @@ impl Group<'_> {
         number(&self.text(controller, file)?)
     }
 
-    fn fields(&self, controller: &str, file: &str) -> Fields {
-        Fields(self.text(controller, file).unwrap_or_default())
+    fn fields(&self, controller: &str, file: &str) -> StatFields {
+        StatFields(self.text(controller, file).unwrap_or_default())
     }
 
     pub(super) fn is_root(&self) -> bool {
@@ -128,26 +128,26 @@ impl Group<'_> {
         text.lines().next().map(str::to_owned)
     }
 
-    pub(super) fn activity(&self) -> Activity {
+    pub(super) fn activity(&self) -> CgroupActivity {
         let (cpu, memory) = if self.hierarchy.is_unified {
             ("cpu.stat", "memory.current")
         } else {
             ("cpuacct.usage", "memory.usage_in_bytes")
         };
-        Activity {
+        CgroupActivity {
             cpu: self.text("cpuacct", cpu),
             memory: self.text("memory", memory),
         }
     }
 
-    pub(super) fn cpu(&self, activity: &Activity, each: bool, samples: &mut Samples) {
+    pub(super) fn cpu(&self, activity: &CgroupActivity, each: bool, samples: &mut CgroupSamples) {
         const USAGE: &str = "container_cpu_usage_seconds_total";
         const USAGE_HELP: &str = "CPU time used by the container, in seconds.";
         let own = activity.cpu.clone().unwrap_or_default();
         let total = || vec![("cpu", "total".to_owned())];
         let (stat, user, system, quota, period, shares);
         if self.hierarchy.is_unified {
-            stat = Fields(own);
+            stat = StatFields(own);
             let seconds = |name| stat.get(name).map(|microseconds| microseconds / 1e6);
             samples.part(USAGE, USAGE_HELP, total(), seconds("usage_usec"));
             (user, system) = (seconds("user_usec"), seconds("system_usec"));
@@ -183,7 +183,7 @@ impl Group<'_> {
             // Throttling statistics are meaningless without a quota.
             stat = match quota {
                 Some(_) => self.fields("cpu", "cpu.stat"),
-                None => Fields(String::new()),
+                None => StatFields(String::new()),
             };
         }
         samples.counter("container_cpu_user_seconds_total", USAGE_HELP, user);
@@ -206,7 +206,12 @@ impl Group<'_> {
     }
 
     /// `all` is the host's total memory, which is the limit of the root cgroup.
-    pub(super) fn memory(&self, activity: &Activity, all: Option<f64>, samples: &mut Samples) {
+    pub(super) fn memory(
+        &self,
+        activity: &CgroupActivity,
+        all: Option<f64>,
+        samples: &mut CgroupSamples,
+    ) {
         let stat = self.fields("memory", "memory.stat");
         let is_unified = self.hierarchy.is_unified;
         // cgroup v1 has separate `total_` fields that include descendants.
@@ -325,7 +330,7 @@ impl Group<'_> {
         }
     }
 
-    pub(super) fn oom_kills(&self, samples: &mut Samples) {
+    pub(super) fn oom_kills(&self, samples: &mut CgroupSamples) {
         let file = if self.hierarchy.is_unified {
             "memory.events"
         } else {
@@ -337,7 +342,7 @@ impl Group<'_> {
     }
 
     /// `devices` maps device numbers to names.
-    pub(super) fn io(&self, devices: &BTreeMap<String, String>, samples: &mut Samples) {
+    pub(super) fn io(&self, devices: &BTreeMap<String, String>, samples: &mut CgroupSamples) {
         let mut values: BTreeMap<(String, &str), f64> = BTreeMap::new();
         if self.hierarchy.is_unified {
             for line in self.text("io", "io.stat").unwrap_or_default().lines() {
@@ -394,7 +399,7 @@ impl Group<'_> {
         }
     }
 
-    pub(super) fn pressure(&self, samples: &mut Samples) {
+    pub(super) fn pressure(&self, samples: &mut CgroupSamples) {
         // cgroup v1 has no pressure files, so skip the failing opens.
         if !self.hierarchy.is_unified {
             return;
@@ -431,7 +436,7 @@ impl Group<'_> {
         }
     }
 
-    pub(super) fn processes(&self, samples: &mut Samples) {
+    pub(super) fn processes(&self, samples: &mut CgroupSamples) {
         let threads = self.number("pids", "pids.current");
         samples.gauge(
             "container_threads",

@@ -24,13 +24,13 @@ use std::{
 use tokio::time::Instant;
 
 use self::{
-    group::{Activity, Group},
-    samples::Samples,
+    group::{Cgroup, CgroupActivity},
+    samples::CgroupSamples,
 };
 use crate::{
-    files::{self, Directory, Paths, count, subdirectories},
-    mounts::Mounts,
-    page::Page,
+    files::{self, HostPaths, SysfsDirectory, count, subdirectories},
+    mounts::PendingMounts,
+    page::ExpositionWriter,
 };
 pub use group::NoHierarchyError;
 use protos::prometheus::exposition::Exposition;
@@ -73,9 +73,9 @@ pub const KINDS: [&str; 25] = [
 
 /// Options of the container collector.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+pub struct ContainerOptions {
     /// Mount points of the host's file systems.
-    pub paths: Paths,
+    pub paths: HostPaths,
     /// The enabled metric kinds.
     pub kinds: BTreeSet<&'static str>,
     /// Whether to expose only containers and the root cgroup.
@@ -88,7 +88,7 @@ pub struct Options {
 
 /// Container metadata from the runtime.
 #[derive(Clone, Debug, Default)]
-pub struct Container {
+pub struct ContainerInfo {
     /// The container's name.
     pub name: String,
     /// The container's image.
@@ -107,9 +107,9 @@ pub struct Container {
 
 /// The container collector.
 #[derive(Debug)]
-pub struct Containers {
-    options: Options,
-    mounts: Mounts,
+pub struct ContainerCollector {
+    options: ContainerOptions,
+    mounts: PendingMounts,
     /// Samples from the previous collection, by cgroup path.
     found: Mutex<HashMap<PathBuf, CachedSamples>>,
 }
@@ -121,13 +121,13 @@ struct CachedSamples {
     folder: u64,
     /// Creation time as a Unix time.
     made: Option<f64>,
-    activity: Activity,
+    activity: CgroupActivity,
     at: Instant,
-    samples: Samples,
+    samples: CgroupSamples,
 }
 
 impl CachedSamples {
-    fn holds(&self, folder: &Metadata, activity: &Activity) -> bool {
+    fn holds(&self, folder: &Metadata, activity: &CgroupActivity) -> bool {
         let is_same = self.folder == folder.ino() && self.activity == *activity;
         activity.is_available() && is_same && self.at.elapsed() < REST_MAX
     }
@@ -144,23 +144,23 @@ fn made(folder: &Metadata, before: Option<&CachedSamples>) -> Option<f64> {
 }
 
 /// The labels common to a cgroup's metrics.
-struct Labels<'a> {
+struct CgroupLabels<'a> {
     /// In insertion order, with the cgroup's own labels first.
     own: Vec<(&'a str, &'a str)>,
 }
 
-impl<'a> Labels<'a> {
+impl<'a> CgroupLabels<'a> {
     fn with(&self, others: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
         self.own.iter().chain(others).copied().collect()
     }
 }
 
-impl Containers {
+impl ContainerCollector {
     /// Creates the collector.
-    pub fn new(options: Options) -> Self {
+    pub fn new(options: ContainerOptions) -> Self {
         Self {
             options,
-            mounts: Mounts::default(),
+            mounts: PendingMounts::default(),
             found: Mutex::default(),
         }
     }
@@ -172,16 +172,16 @@ impl Containers {
     /// Fails if no cgroup hierarchy is mounted.
     pub fn collect(
         &self,
-        known: &HashMap<String, Container>,
+        known: &HashMap<String, ContainerInfo>,
         exposition: &mut Exposition,
     ) -> Result<(), NoHierarchyError> {
         let root = self.options.paths.sys.join("fs/cgroup");
-        let hierarchy = group::Hierarchy::at(&root)?;
+        let hierarchy = group::CgroupHierarchy::at(&root)?;
         let devices = devices(&self.options.paths);
         // A concurrent collection sees an empty cache and reads everything.
         let mut before = self.swap_cache(HashMap::new());
         let mut found = HashMap::with_capacity(before.len());
-        let mut page = Page::new(exposition);
+        let mut page = ExpositionWriter::new(exposition);
         let mut pending = vec![(hierarchy.top().to_owned(), 0)];
         while let Some((folder, depth)) = pending.pop() {
             let path = folder
@@ -199,7 +199,7 @@ impl Containers {
             }
             if self.is_selected(&id, container.is_some()) {
                 let about = container.and_then(|id| known.get(id));
-                let nobody = Container::default();
+                let nobody = ContainerInfo::default();
                 let about = about.unwrap_or(&nobody);
                 let name = match (container, about.name.is_empty()) {
                     (Some(id), true) => id,
@@ -225,7 +225,7 @@ impl Containers {
                 };
                 of_group.samples.write_metrics(&mut page, &own);
                 let about = (about, container.is_some());
-                self.write_metrics(&mut page, &group, &Labels { own }, about, made);
+                self.write_metrics(&mut page, &group, &CgroupLabels { own }, about, made);
                 found.insert(path.to_owned(), of_group);
             }
         }
@@ -259,11 +259,11 @@ impl Containers {
     /// Reads all enabled statistics of a cgroup.
     fn read_cgroup(
         &self,
-        group: &Group,
-        activity: &Activity,
+        group: &Cgroup,
+        activity: &CgroupActivity,
         devices: &BTreeMap<String, String>,
-    ) -> Samples {
-        let mut samples = Samples::default();
+    ) -> CgroupSamples {
+        let mut samples = CgroupSamples::default();
         if self.has("cpu") {
             group.cpu(activity, self.has("percpu"), &mut samples);
         }
@@ -291,10 +291,10 @@ impl Containers {
     /// Writes the metrics that do not come from the cgroup's own files.
     fn write_metrics(
         &self,
-        page: &mut Page,
-        group: &Group,
-        labels: &Labels,
-        (about, is_container): (&Container, bool),
+        page: &mut ExpositionWriter,
+        group: &Cgroup,
+        labels: &CgroupLabels,
+        (about, is_container): (&ContainerInfo, bool),
         made: Option<f64>,
     ) {
         let own = &labels.own;
@@ -355,7 +355,7 @@ fn container_id(path: &Path) -> Option<&str> {
 }
 
 /// Maps device numbers to disk names.
-fn devices(paths: &Paths) -> BTreeMap<String, String> {
+fn devices(paths: &HostPaths) -> BTreeMap<String, String> {
     let text = paths.proc("diskstats").unwrap_or_default();
     let lines = text.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();
@@ -366,7 +366,7 @@ fn devices(paths: &Paths) -> BTreeMap<String, String> {
 }
 
 /// Reads a field of `/proc/meminfo`, in bytes.
-fn memory(paths: &Paths, key: &str) -> Option<f64> {
+fn memory(paths: &HostPaths, key: &str) -> Option<f64> {
     let text = paths.proc("meminfo").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(key))?;
     let kibibytes: f64 = line.split_ascii_whitespace().next()?.parse().ok()?;
@@ -374,7 +374,7 @@ fn memory(paths: &Paths, key: &str) -> Option<f64> {
 }
 
 /// Writes the `machine_*` metrics.
-fn machine(paths: &Paths, page: &mut Page) {
+fn machine(paths: &HostPaths, page: &mut ExpositionWriter) {
     let text = |path: &Path| files::text(path).unwrap_or_default().trim().to_owned();
     let id = text(&paths.root.join("etc/machine-id"));
     let uuid = text(&paths.sys.join("class/dmi/id/product_uuid"));
@@ -456,8 +456,8 @@ pub fn label_name(prefix: &str, name: &str) -> String {
 }
 
 /// The procfs directory of a process.
-fn process(paths: &Paths, pid: &str) -> Directory {
-    Directory::new(PathBuf::from(&paths.proc).join(pid))
+fn process(paths: &HostPaths, pid: &str) -> SysfsDirectory {
+    SysfsDirectory::new(PathBuf::from(&paths.proc).join(pid))
 }
 
 #[cfg(test)]
@@ -529,18 +529,18 @@ mod tests {
         ] {
             fs::write(group.join(file), text).unwrap();
         }
-        let containers = Containers::new(Options {
-            paths: Paths {
+        let containers = ContainerCollector::new(ContainerOptions {
+            paths: HostPaths {
                 proc: folder.path().join("proc"),
                 sys: folder.path().join("sys"),
-                ..Paths::default()
+                ..HostPaths::default()
             },
             kinds: KINDS.into_iter().collect(),
             only_containers: true,
             without_root: true,
             prefixes: Vec::new(),
         });
-        let web = Container {
+        let web = ContainerInfo {
             name: "web".to_owned(),
             image: "nginx:1".to_owned(),
             labels: vec![(
@@ -598,14 +598,14 @@ mod tests {
         write("cpu.stat", "usage_usec 1000000\n");
         write("memory.current", "10\n");
         write("memory.stat", "anon 5\n");
-        let containers = Containers::new(Options {
-            paths: Paths {
+        let containers = ContainerCollector::new(ContainerOptions {
+            paths: HostPaths {
                 proc: folder.path().join("proc"),
                 sys: folder.path().join("sys"),
-                ..Paths::default()
+                ..HostPaths::default()
             },
             kinds: KINDS.into_iter().collect(),
-            ..Options::default()
+            ..ContainerOptions::default()
         });
         let shows = |line: &str| {
             let mut page = Exposition::new();

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use super::{Labels, group::Group, process};
+use super::{CgroupLabels, group::Cgroup, process};
 use crate::{
-    files::{Paths, number},
-    page::Page,
+    files::{HostPaths, number},
+    page::ExpositionWriter,
 };
 
 /// Columns of `/proc/<pid>/net/dev`, and their metric names.
@@ -22,7 +22,12 @@ const COLUMNS: [(usize, &str); 8] = [
 
 /// Writes the device counters of a cgroup with its own network namespace, or of the host for the
 /// root cgroup.
-pub(super) fn write_metrics(paths: &Paths, group: &Group, page: &mut Page, labels: &Labels) {
+pub(super) fn write_metrics(
+    paths: &HostPaths,
+    group: &Cgroup,
+    page: &mut ExpositionWriter,
+    labels: &CgroupLabels,
+) {
     let of = |pid: &str| fs::read_link(process(paths, pid).path.join("ns/net")).ok();
     let machines = of("1");
     let pid = if group.is_root() {

@@ -3,14 +3,14 @@
 
 use protos::prometheus::MetricKind;
 
-use crate::page::Page;
+use crate::page::ExpositionWriter;
 
 /// Labels specific to one sample.
 pub(super) type ExtraLabels = Vec<(&'static str, String)>;
 
 /// The samples of a cgroup.
 #[derive(Debug, Default)]
-pub(super) struct Samples(Vec<CgroupSample>);
+pub(super) struct CgroupSamples(Vec<CgroupSample>);
 
 #[derive(Debug)]
 struct CgroupSample {
@@ -21,7 +21,7 @@ struct CgroupSample {
     value: f64,
 }
 
-impl Samples {
+impl CgroupSamples {
     /// Adds a gauge if it has a value.
     pub(super) fn gauge(&mut self, name: &'static str, help: &'static str, value: Option<f64>) {
         self.add(name, help, MetricKind::Gauge, ExtraLabels::new(), value);
@@ -63,7 +63,7 @@ impl Samples {
     }
 
     /// Writes the samples with the cgroup's labels.
-    pub(super) fn write_metrics(&self, page: &mut Page, labels: &[(&str, &str)]) {
+    pub(super) fn write_metrics(&self, page: &mut ExpositionWriter, labels: &[(&str, &str)]) {
         let mut all = labels.to_vec();
         for sample in &self.0 {
             all.truncate(labels.len());

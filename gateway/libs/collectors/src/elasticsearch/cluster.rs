@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::rows::{rows, text, write_metrics};
-use crate::page::Page;
+use crate::page::ExpositionWriter;
 
 const HEALTH: &str = "\
 active_primary_shards cluster_health_active_primary_shards gauge - Number of active primary shards.
@@ -27,7 +27,7 @@ store_size_bytes data_stream_store_size_bytes counter - Size of the data stream,
 ";
 
 /// Writes the response of `/_cluster/health`.
-pub(super) fn write_health(answer: &Value, page: &mut Page) {
+pub(super) fn write_health(answer: &Value, page: &mut ExpositionWriter) {
     let cluster = ("cluster", text(answer, &["cluster_name"]));
     write_metrics(answer, &rows(HEALTH), &[cluster], page);
     for color in ["green", "yellow", "red"] {
@@ -40,7 +40,7 @@ pub(super) fn write_health(answer: &Value, page: &mut Page) {
 }
 
 /// Writes the response of `/_cluster/settings`, or zeros if the request failed.
-pub(super) fn write_settings(answer: Option<&Value>, page: &mut Page) {
+pub(super) fn write_settings(answer: Option<&Value>, page: &mut ExpositionWriter) {
     // Ordered by precedence.
     let setting = |path: &str| {
         let mut levels = ["transient", "persistent", "defaults"].into_iter();
@@ -66,7 +66,10 @@ pub(super) fn write_settings(answer: Option<&Value>, page: &mut Page) {
 }
 
 /// Writes the response of `/_all/_settings`. If the request failed, no indices are reported.
-pub(super) fn write_index_settings(answer: Option<&BTreeMap<String, Value>>, page: &mut Page) {
+pub(super) fn write_index_settings(
+    answer: Option<&BTreeMap<String, Value>>,
+    page: &mut ExpositionWriter,
+) {
     let mut read_only = 0.0;
     for (index, found) in answer.into_iter().flatten() {
         let of_index = |path: &str| found.pointer(&format!("/settings/index/{path}"));
@@ -90,7 +93,7 @@ pub(super) fn write_index_settings(answer: Option<&BTreeMap<String, Value>>, pag
 const FIELDS: f64 = 1000.0;
 
 /// Writes the response of `/_data_stream/*/_stats`.
-pub(super) fn write_streams(answer: &Value, page: &mut Page) {
+pub(super) fn write_streams(answer: &Value, page: &mut ExpositionWriter) {
     let rows = rows(STREAM);
     let streams = answer.get("data_streams").and_then(Value::as_array);
     for stream in streams.into_iter().flatten() {

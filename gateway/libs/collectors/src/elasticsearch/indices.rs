@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, value::RawValue};
 
 use super::rows::{rows, text, write_metrics};
-use crate::page::Page;
+use crate::page::ExpositionWriter;
 
 const INDEX: &str = "\
 primaries.docs.count indices_docs_primary gauge - Documents, in primary shards.
@@ -92,7 +92,7 @@ store.size_in_bytes indices_shards_store_size_in_bytes gauge - Size of the shard
 /// The response of `/_all/_stats`. Each index is parsed only when it is written, because a cluster
 /// can have thousands.
 #[derive(Debug, Deserialize)]
-pub(super) struct Indices {
+pub(super) struct IndexStats {
     #[serde(default)]
     indices: BTreeMap<String, Box<RawValue>>,
 }
@@ -100,9 +100,9 @@ pub(super) struct Indices {
 /// The response of `/_alias`, by index.
 pub(super) type Aliases = BTreeMap<String, Value>;
 
-impl Indices {
+impl IndexStats {
     /// Writes the metrics of each index, and of its shards if they were requested.
-    pub(super) fn write(&self, cluster: &str, page: &mut Page) {
+    pub(super) fn write(&self, cluster: &str, page: &mut ExpositionWriter) {
         let (index_rows, shard_rows) = (rows(INDEX), rows(SHARD));
         for (index, found) in &self.indices {
             // This cannot fail: the whole response was valid JSON.
@@ -130,7 +130,7 @@ impl Indices {
 }
 
 /// Writes the aliases of each index.
-pub(super) fn write_aliases(aliases: &Aliases, cluster: &str, page: &mut Page) {
+pub(super) fn write_aliases(aliases: &Aliases, cluster: &str, page: &mut ExpositionWriter) {
     for (index, found) in aliases {
         let names = found.get("aliases").and_then(Value::as_object);
         for name in names.into_iter().flat_map(|names| names.keys()) {

@@ -1,7 +1,7 @@
 //! Collects Elasticsearch and OpenSearch metrics, named as in `elasticsearch_exporter`.
 
-mod about;
 mod cluster;
+mod cluster_info;
 mod indices;
 mod nodes;
 mod rows;
@@ -23,15 +23,15 @@ use tokio::time::timeout;
 
 use crate::{
     log_once::LogOnce,
-    page::Page,
+    page::ExpositionWriter,
     web::{HttpTransport, PATH, RequestError},
 };
-use about::ClusterInfo;
-use indices::{Aliases, Indices};
+use cluster_info::ClusterInfo;
+use indices::{Aliases, IndexStats};
 
 /// Selects the metrics to collect in addition to cluster health and node statistics.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+pub struct ElasticsearchOptions {
     /// The node to collect statistics from. `None` means all.
     pub node: Option<String>,
     /// Statistics of each index.
@@ -58,11 +58,11 @@ pub struct Options {
 
 /// The Elasticsearch collector.
 #[derive(Debug)]
-pub struct Elasticsearch {
+pub struct ElasticsearchCollector {
     web: HttpTransport,
     /// The server's URL, without credentials.
     url: String,
-    options: Options,
+    options: ElasticsearchOptions,
     about: Mutex<ClusterInfo>,
     past: Mutex<BTreeMap<&'static str, ScrapeCounters>>,
     said: LogOnce,
@@ -75,9 +75,9 @@ struct ScrapeCounters {
     unreadable: f64,
 }
 
-impl Elasticsearch {
+impl ElasticsearchCollector {
     /// Creates the collector.
-    pub fn new(web: HttpTransport, url: String, options: Options) -> Self {
+    pub fn new(web: HttpTransport, url: String, options: ElasticsearchOptions) -> Self {
         Self {
             web,
             url,
@@ -115,7 +115,7 @@ impl Elasticsearch {
             ),
         );
 
-        let page = &mut Page::new(exposition);
+        let page = &mut ExpositionWriter::new(exposition);
         about.write(&self.url, page);
         if let Some(answer) = self.write_scrape_status("cluster_health", health, page) {
             cluster::write_health(&answer, page);
@@ -164,7 +164,7 @@ impl Elasticsearch {
         Some(answer.unwrap_or(Err(RequestError::Timeout(limit))))
     }
 
-    async fn indices(&self) -> Result<(Indices, Aliases), RequestError> {
+    async fn indices(&self) -> Result<(IndexStats, Aliases), RequestError> {
         let level = if self.options.shards {
             "&level=shards"
         } else {
@@ -205,7 +205,7 @@ impl Elasticsearch {
         &self,
         part: &'static str,
         answer: Option<Result<T, RequestError>>,
-        page: &mut Page,
+        page: &mut ExpositionWriter,
     ) -> Option<T> {
         let answer = answer?;
         self.said.failed(
@@ -249,7 +249,7 @@ impl Elasticsearch {
             .fetch_if_enabled(true, self.web.json::<Value>("/"))
             .await;
         let mut about = self.about.lock().unwrap_or_else(PoisonError::into_inner);
-        about.take(answer.and_then(Result::ok));
+        about.update(answer.and_then(Result::ok));
         about.clone()
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::rows::{rows, text, write_metrics};
-use crate::page::Page;
+use crate::page::ExpositionWriter;
 
 const NODE: &str = "\
 os.cpu.load_average.1m os_load1 gauge - Load average of the host over a minute.
@@ -149,7 +149,7 @@ write_kilobytes filesystem_io_stats_device_write_size_kilobytes_sum counter - Ki
 ";
 
 /// Writes the response of `/_nodes/stats`.
-pub(super) fn write(answer: &Value, page: &mut Page) {
+pub(super) fn write(answer: &Value, page: &mut ExpositionWriter) {
     let cluster = text(answer, &["cluster_name"]);
     let tables = [NODE, COLLECTOR, BREAKER, THREAD_POOL, DATA, DEVICE].map(rows);
     let [node_rows, collectors, breakers, pools, data, devices] = &tables;

@@ -3,7 +3,7 @@
 use protos::prometheus::MetricKind;
 use serde_json::Value;
 
-use crate::page::{Labels, Page};
+use crate::page::{ExpositionWriter, Labels};
 
 /// A table row: JSON path, metric name, `counter` or `gauge`, an extra label such as `area=heap` or
 /// `-`, and HELP text.
@@ -47,7 +47,7 @@ pub(super) fn write_metrics(
     found: &Value,
     rows: &[MetricMapping],
     labels: Labels,
-    page: &mut Page,
+    page: &mut ExpositionWriter,
 ) {
     let mut all = labels.to_vec();
     for row in rows {

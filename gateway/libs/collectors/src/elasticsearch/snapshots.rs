@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::rows::{number, rows, text, write_metrics};
-use crate::page::Page;
+use crate::page::ExpositionWriter;
 
 const LAST: &str = "\
 shards.total snapshot_stats_snapshot_total_shards gauge - Shards of the last snapshot.
@@ -30,7 +30,7 @@ snapshot_deletion_failures slm_stats_snapshot_deletion_failures_total counter - 
 ";
 
 /// Writes the response of `/_snapshot/REPOSITORY/_all`.
-pub(super) fn write(repository: &str, answer: &Value, page: &mut Page) {
+pub(super) fn write(repository: &str, answer: &Value, page: &mut ExpositionWriter) {
     let snapshots = answer.get("snapshots").and_then(Value::as_array);
     let snapshots = snapshots.map_or(&[][..], Vec::as_slice);
     let begun = |snapshot: &Value| seconds(snapshot, "start_time_in_millis");
@@ -96,7 +96,7 @@ fn seconds(snapshot: &Value, name: &str) -> f64 {
 }
 
 /// Writes the responses of `/_slm/status` and `/_slm/stats`.
-pub(super) fn write_policies(status: &Value, stats: &Value, page: &mut Page) {
+pub(super) fn write_policies(status: &Value, stats: &Value, page: &mut ExpositionWriter) {
     for mode in ["RUNNING", "STOPPING", "STOPPED"] {
         let is_so = text(status, &["operation_mode"]) == mode;
         let help = "Whether snapshot lifecycle management is in the given mode.";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protos::prometheus::exposition::Exposition;
 
-use super::{Elasticsearch, Options};
+use super::{ElasticsearchCollector, ElasticsearchOptions};
 use crate::web::testing::serving;
 
 const ABOUT: &str = r#"{"cluster_name": "shop", "cluster_uuid": "u",
@@ -34,8 +34,8 @@ const SETTINGS: &str = r#"{"persistent": {"cluster": {"routing": {"allocation": 
 const OF_INDICES: &str = r#"{"logs": {"settings": {"index": {"blocks": {"read_only_allow_delete": "true"}}}},
     "big": {"settings": {"index": {"mapping": {"total_fields": {"limit": "2000"}}}}}}"#;
 
-fn all() -> Options {
-    Options {
+fn all() -> ElasticsearchOptions {
+    ElasticsearchOptions {
         node: Some("_local".to_owned()),
         indices: true,
         shards: true,
@@ -78,7 +78,7 @@ async fn metrics_match_elasticsearch_exporter() {
             r#"{"data_streams": [{"data_stream": "s", "backing_indices": 2}]}"#,
         ),
     ]);
-    let server = Elasticsearch::new(web, "http://es:9200".to_owned(), all());
+    let server = ElasticsearchCollector::new(web, "http://es:9200".to_owned(), all());
     let mut page = Exposition::new();
     server.collect(&mut page).await;
     let text = page.finish();
@@ -132,12 +132,12 @@ async fn failed_request_omits_only_its_metrics() {
         ("/_cluster/health", 200, "<html>"),
         ("/_nodes/_local/stats", 200, NODES),
     ]);
-    let options = Options {
+    let options = ElasticsearchOptions {
         indices: false,
         shards: false,
         ..all()
     };
-    let server = Elasticsearch::new(web, "http://es:9200".to_owned(), options);
+    let server = ElasticsearchCollector::new(web, "http://es:9200".to_owned(), options);
     let mut page = Exposition::new();
     server.collect(&mut page).await;
     server.collect(&mut page).await;

@@ -37,7 +37,7 @@ pub enum AppKeyError {
 }
 
 /// An installation of a GitHub App.
-pub struct App {
+pub struct GitHubApp {
     id: i64,
     installation: i64,
     key: Arc<dyn SigningKey>,
@@ -50,7 +50,7 @@ struct TokenResponse {
     token: String,
 }
 
-impl App {
+impl GitHubApp {
     /// Creates the authenticator from the App's PEM private key.
     ///
     /// # Errors
@@ -124,8 +124,8 @@ impl App {
     }
 }
 
-impl fmt::Debug for App {
+impl fmt::Debug for GitHubApp {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "App({})", self.id)
+        write!(formatter, "GitHubApp({})", self.id)
     }
 }

@@ -7,7 +7,7 @@ mod app;
 #[cfg(test)]
 mod tests;
 
-pub use app::{App, AppKeyError};
+pub use app::{AppKeyError, GitHubApp};
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
     log_once::LogOnce,
-    page::Page,
+    page::ExpositionWriter,
     web::{HttpTransport, RequestError, run_concurrently},
 };
 
@@ -64,7 +64,7 @@ pub enum ApiError {
 
 /// Selects the repositories to collect.
 #[derive(Debug, Default)]
-pub struct Options {
+pub struct GitHubOptions {
     /// Repositories, as `owner/name`.
     pub repositories: Vec<String>,
     /// Organizations whose repositories are collected.
@@ -72,14 +72,14 @@ pub struct Options {
     /// Users whose repositories are collected.
     pub users: Vec<String>,
     /// The App to authenticate as, if the client has no token.
-    pub app: Option<App>,
+    pub app: Option<GitHubApp>,
 }
 
 /// The GitHub collector.
 #[derive(Debug)]
 pub struct GitHub {
     web: HttpTransport,
-    options: Options,
+    options: GitHubOptions,
     /// Cached responses by path.
     kept: Mutex<BTreeMap<String, CachedResponse>>,
     said: LogOnce,
@@ -95,8 +95,8 @@ struct CachedResponse {
 #[derive(Deserialize)]
 struct Repository {
     name: String,
-    owner: Owner,
-    license: Option<License>,
+    owner: RepositoryOwner,
+    license: Option<RepositoryLicense>,
     language: Option<String>,
     #[serde(default)]
     archived: bool,
@@ -118,12 +118,12 @@ struct Repository {
 }
 
 #[derive(Deserialize)]
-struct Owner {
+struct RepositoryOwner {
     login: String,
 }
 
 #[derive(Deserialize)]
-struct License {
+struct RepositoryLicense {
     key: String,
 }
 
@@ -131,11 +131,11 @@ struct License {
 struct Release {
     name: Option<String>,
     tag_name: String,
-    assets: Vec<Asset>,
+    assets: Vec<ReleaseAsset>,
 }
 
 #[derive(Deserialize)]
-struct Asset {
+struct ReleaseAsset {
     name: String,
     download_count: f64,
     created_at: String,
@@ -150,7 +150,7 @@ struct RepositoryData {
 
 impl GitHub {
     /// Creates the collector.
-    pub fn new(web: HttpTransport, options: Options) -> Self {
+    pub fn new(web: HttpTransport, options: GitHubOptions) -> Self {
         Self {
             web,
             options,
@@ -172,7 +172,7 @@ impl GitHub {
         if let (StatusCode::UNAUTHORIZED, Some(app)) = (rates.status, &self.options.app) {
             app.forget();
         }
-        let page = &mut Page::new(exposition);
+        let page = &mut ExpositionWriter::new(exposition);
         write_rates(&rates.headers, page);
 
         let token = token.as_ref();
@@ -342,7 +342,7 @@ impl ApiResponse {
 }
 
 impl RepositoryData {
-    fn write(&self, page: &mut Page) {
+    fn write(&self, page: &mut ExpositionWriter) {
         let repository = &self.repository;
         let word = |is_so| if is_so { "true" } else { "false" };
         let license = repository.license.as_ref();
@@ -401,7 +401,7 @@ impl RepositoryData {
 }
 
 /// Writes the rate limit metrics, if the server has a rate limit.
-fn write_rates(headers: &HeaderMap, page: &mut Page) {
+fn write_rates(headers: &HeaderMap, page: &mut ExpositionWriter) {
     for (name, help) in [
         ("limit", "Number of API requests allowed per hour."),
         (

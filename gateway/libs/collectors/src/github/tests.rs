@@ -59,10 +59,10 @@ fn github(in_full: Arc<AtomicUsize>) -> HttpTransport {
 #[tokio::test]
 async fn metrics_match_github_exporter() {
     let in_full = Arc::new(AtomicUsize::new(0));
-    let options = Options {
+    let options = GitHubOptions {
         repositories: vec!["shop/gateway".to_owned(), "shop/none".to_owned()],
         organizations: vec!["shop".to_owned()],
-        ..Options::default()
+        ..GitHubOptions::default()
     };
     let github = GitHub::new(github(in_full.clone()), options);
     // The second collection gets full responses only for the rate limit and the missing repository.
@@ -99,7 +99,9 @@ async fn metrics_match_github_exporter() {
 #[tokio::test]
 async fn app_fetches_and_caches_installation_token() {
     let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
-    let why = App::new(1, 2, key.as_bytes()).unwrap_err().to_string();
+    let why = GitHubApp::new(1, 2, key.as_bytes())
+        .unwrap_err()
+        .to_string();
     assert!(why.contains("RSA"), "{why}");
 
     let given = Arc::new(AtomicUsize::new(0));
@@ -122,9 +124,9 @@ async fn app_fetches_and_caches_installation_token() {
         let answer = answer.unwrap().map(Bytes::from);
         Box::pin(async { Ok(answer) })
     });
-    let options = Options {
-        app: Some(App::new(1, 2, RSA.as_bytes()).unwrap()),
-        ..Options::default()
+    let options = GitHubOptions {
+        app: Some(GitHubApp::new(1, 2, RSA.as_bytes()).unwrap()),
+        ..GitHubOptions::default()
     };
     let github = GitHub::new(web, options);
     for _ in 0..2 {

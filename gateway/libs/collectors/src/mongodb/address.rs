@@ -3,7 +3,7 @@
 use hickory_resolver::{TokioResolver, proto::rr::RData};
 use syntax::Secret;
 
-use super::{auth::Account, error::MongoError};
+use super::{auth::UserCredentials, error::MongoError};
 use crate::dial::decoded;
 
 /// The default port.
@@ -23,10 +23,10 @@ pub enum AddressError {
 
 /// A parsed connection string.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Address {
+pub struct ConnectionString {
     /// `host:port` pairs or socket paths.
     pub(super) hosts: Vec<String>,
-    pub(super) account: Option<Account>,
+    pub(super) account: Option<UserCredentials>,
     /// Whether the hosts are resolved through SRV records.
     pub(super) is_service: bool,
     /// Whether the string sets `authSource`, which overrides the DNS TXT record.
@@ -34,12 +34,12 @@ pub struct Address {
     /// Whether to use only this server, regardless of its role in a replica set.
     pub(super) is_direct: bool,
     /// The TLS options, if TLS is enabled.
-    pub tls: Option<Tls>,
+    pub tls: Option<TlsOptions>,
 }
 
 /// TLS options of a connection string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tls {
+pub struct TlsOptions {
     /// Path of the CA certificate file.
     pub ca_file: String,
     /// Path of the file with the client certificate and key.
@@ -48,7 +48,7 @@ pub struct Tls {
     pub is_insecure: bool,
 }
 
-impl Address {
+impl ConnectionString {
     /// Parses a connection string.
     ///
     /// # Errors
@@ -79,7 +79,7 @@ impl Address {
         }
         let account = account.map(|account| {
             let (name, password) = account.split_once(':').unwrap_or((account, ""));
-            Account {
+            UserCredentials {
                 name: decoded(name),
                 password: Secret::new(decoded(password)),
                 source: String::new(),
@@ -92,9 +92,9 @@ impl Address {
             is_service,
             has_source: false,
             is_direct: false,
-            tls: is_service.then(Tls::default),
+            tls: is_service.then(TlsOptions::default),
         };
-        address.take(options);
+        address.parse_options(options);
         if let Some(account) = &mut address.account
             && account.source.is_empty()
         {
@@ -117,7 +117,7 @@ impl Address {
 
     /// Applies options such as `authSource=admin&tls=true`. Write concern and pool options are
     /// irrelevant and ignored.
-    fn take(&mut self, options: &str) {
+    fn parse_options(&mut self, options: &str) {
         for option in options.split('&') {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
             let (value, is_set) = (decoded(value), value == "true");
@@ -130,7 +130,7 @@ impl Address {
                         .for_each(|it| it.source.clone_from(&value));
                 }
                 "authmechanism" => {
-                    let account = self.account.get_or_insert_with(|| Account {
+                    let account = self.account.get_or_insert_with(|| UserCredentials {
                         name: String::new(),
                         password: Secret::default(),
                         source: String::new(),
@@ -160,7 +160,9 @@ impl Address {
     ///
     /// # Errors
     /// If the lookup fails or finds no servers.
-    pub(super) async fn servers(&self) -> Result<(Vec<String>, Option<Account>), MongoError> {
+    pub(super) async fn servers(
+        &self,
+    ) -> Result<(Vec<String>, Option<UserCredentials>), MongoError> {
         let mut account = self.account.clone();
         let (true, [host]) = (self.is_service, &self.hosts[..]) else {
             return Ok((self.hosts.clone(), account));
@@ -227,19 +229,21 @@ mod tests {
     #[test]
     fn parses_connection_strings() {
         let text = "mongodb://me:p%40ss@a,b:1/shop?replicaSet=rs&tlsCAFile=/ca.pem&unknown=1";
-        let address = Address::parse(text).unwrap();
+        let address = ConnectionString::parse(text).unwrap();
         assert_eq!(address.hosts, ["a:27017", "b:1"]);
         let account = address.account.unwrap();
         assert_eq!((&*account.name, account.password.expose()), ("me", "p@ss"));
         assert_eq!((&*account.source, account.mechanism), ("shop", None));
         assert_eq!(address.tls.unwrap().ca_file, "/ca.pem");
-        assert_eq!(Address::place(text), "a,b:1");
+        assert_eq!(ConnectionString::place(text), "a,b:1");
 
-        let address = Address::parse("mongodb+srv://me:p@c.example/?authSource=users").unwrap();
+        let address =
+            ConnectionString::parse("mongodb+srv://me:p@c.example/?authSource=users").unwrap();
         assert!(address.is_service && address.tls.is_some());
         assert_eq!(address.account.unwrap().source, "users");
-        let address =
-            Address::parse("mongodb://%2Frun%2Fm.sock/?authMechanism=MONGODB-X509&tls=true");
+        let address = ConnectionString::parse(
+            "mongodb://%2Frun%2Fm.sock/?authMechanism=MONGODB-X509&tls=true",
+        );
         let address = address.unwrap();
         assert_eq!(address.hosts, ["/run/m.sock"]);
         assert_eq!(address.account.unwrap().source, "$external");
@@ -249,7 +253,7 @@ mod tests {
         );
         assert!(within("c.x.example", "a.y.example.", 1).is_none());
         for wrong in ["localhost", "mongodb://", "http://a", "mongodb+srv://a,b"] {
-            assert!(Address::parse(wrong).is_err(), "{wrong}");
+            assert!(ConnectionString::parse(wrong).is_err(), "{wrong}");
         }
     }
 }

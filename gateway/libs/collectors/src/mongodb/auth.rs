@@ -7,9 +7,9 @@ use sha1::Sha1;
 use sha2::{Digest, Sha256};
 
 use super::{
-    bson::{Document, Value},
+    bson::{BsonDocument, BsonValue},
     error::MongoError,
-    wire::Connection,
+    wire::MongoConnection,
 };
 
 /// Maximum iteration count that a server may request. MongoDB's default is 15,000.
@@ -17,7 +17,7 @@ const ROUNDS_MAX: u32 = 1_000_000;
 
 /// The credentials of a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Account {
+pub(super) struct UserCredentials {
     pub(super) name: String,
     pub(super) password: syntax::Secret,
     /// The authentication database.
@@ -26,7 +26,7 @@ pub(super) struct Account {
     pub(super) mechanism: Option<String>,
 }
 
-impl Account {
+impl UserCredentials {
     /// Authenticates. `offered` lists the mechanisms that the server supports for this user.
     ///
     /// # Errors
@@ -34,7 +34,7 @@ impl Account {
     pub(super) async fn sign_in(
         &self,
         offered: &[&str],
-        connection: &mut Connection,
+        connection: &mut MongoConnection,
     ) -> Result<(), MongoError> {
         let strongest = if offered.contains(&"SCRAM-SHA-256") {
             "SCRAM-SHA-256"
@@ -46,13 +46,13 @@ impl Account {
             "SCRAM-SHA-256" => {
                 let password =
                     stringprep::saslprep(password).map_err(|_| MongoError::ScramPassword)?;
-                let proof = Proof::<Sha256>::new(name, password.as_bytes());
+                let proof = ScramState::<Sha256>::new(name, password.as_bytes());
                 self.scram("SCRAM-SHA-256", proof, connection).await
             }
             "SCRAM-SHA-1" => {
                 let digest = Md5::digest(format!("{name}:mongo:{password}"));
                 let digest = digest.iter().map(|byte| format!("{byte:02x}"));
-                let proof = Proof::<Sha1>::new(name, digest.collect::<String>().as_bytes());
+                let proof = ScramState::<Sha1>::new(name, digest.collect::<String>().as_bytes());
                 self.scram("SCRAM-SHA-1", proof, connection).await
             }
             "PLAIN" => {
@@ -61,7 +61,7 @@ impl Account {
                 finished(&answer)
             }
             "MONGODB-X509" => {
-                let mut command = Document::default()
+                let mut command = BsonDocument::default()
                     .with("authenticate", 1)
                     .with("mechanism", "MONGODB-X509");
                 if !name.is_empty() {
@@ -77,16 +77,16 @@ impl Account {
         &self,
         mechanism: &str,
         payload: Vec<u8>,
-        connection: &mut Connection,
-    ) -> Result<Document, MongoError> {
-        let command = Document::default()
+        connection: &mut MongoConnection,
+    ) -> Result<BsonDocument, MongoError> {
+        let command = BsonDocument::default()
             .with("saslStart", 1)
             .with("mechanism", mechanism)
-            .with("payload", Value::Binary(payload))
+            .with("payload", BsonValue::Binary(payload))
             .with("autoAuthorize", 1)
             .with(
                 "options",
-                Document::default().with("skipEmptyExchange", true),
+                BsonDocument::default().with("skipEmptyExchange", true),
             );
         connection.run(&self.source, command).await
     }
@@ -94,8 +94,8 @@ impl Account {
     async fn scram<D: Digest>(
         &self,
         mechanism: &str,
-        proof: Proof<D>,
-        connection: &mut Connection,
+        proof: ScramState<D>,
+        connection: &mut MongoConnection,
     ) -> Result<(), MongoError> {
         let first = proof.first().into_bytes();
         let mut answer = self.start(mechanism, first, connection).await?;
@@ -104,17 +104,17 @@ impl Account {
         // Older servers need a second, empty message to finish.
         for _ in 0..2 {
             let conversation = answer.get("conversationId").cloned();
-            let command = Document::default()
+            let command = BsonDocument::default()
                 .with("saslContinue", 1)
-                .with("conversationId", conversation.unwrap_or(Value::Int(1)))
-                .with("payload", Value::Binary(next));
+                .with("conversationId", conversation.unwrap_or(BsonValue::Int(1)))
+                .with("payload", BsonValue::Binary(next));
             answer = connection.run(&self.source, command).await?;
             let told = payload(&answer);
             // The server must prove that it knows the password too.
             if !told.is_empty() && told != format!("v={signature}") {
                 return Err(MongoError::ScramSignature);
             }
-            if answer.get("done") == Some(&Value::Bool(true)) {
+            if answer.get("done") == Some(&BsonValue::Bool(true)) {
                 return Ok(());
             }
             next = Vec::new();
@@ -123,29 +123,29 @@ impl Account {
     }
 }
 
-fn payload(answer: &Document) -> String {
+fn payload(answer: &BsonDocument) -> String {
     match answer.get("payload") {
-        Some(Value::Binary(payload)) => String::from_utf8_lossy(payload).into_owned(),
+        Some(BsonValue::Binary(payload)) => String::from_utf8_lossy(payload).into_owned(),
         _ => String::new(),
     }
 }
 
-fn finished(answer: &Document) -> Result<(), MongoError> {
+fn finished(answer: &BsonDocument) -> Result<(), MongoError> {
     match answer.get("done") {
-        Some(Value::Bool(true)) => Ok(()),
+        Some(BsonValue::Bool(true)) => Ok(()),
         _ => Err(MongoError::AuthenticationIncomplete),
     }
 }
 
 /// The client state of a SCRAM exchange.
-struct Proof<D> {
+struct ScramState<D> {
     name: String,
     password: Vec<u8>,
     nonce: String,
     hash: std::marker::PhantomData<D>,
 }
 
-impl<D: Digest> Proof<D> {
+impl<D: Digest> ScramState<D> {
     fn new(name: &str, password: &[u8]) -> Self {
         let nonce = rand::rng().sample_iter(&Alphanumeric).take(32);
         Self {
@@ -228,7 +228,7 @@ mod tests {
     fn scram_matches_rfc_examples() {
         let proof = |nonce: &str| (nonce.to_owned(), b"pencil".to_vec());
         let (nonce, password) = proof("fyko+d2lbbFgONRv9qkxdawL");
-        let sha1 = Proof::<Sha1> {
+        let sha1 = ScramState::<Sha1> {
             name: "user".to_owned(),
             password,
             nonce,
@@ -240,7 +240,7 @@ mod tests {
         assert_eq!(signature, "rmF9pqV8S7suAoZWja4dJRkFsKQ=");
 
         let (nonce, password) = proof("rOprNGfwEbeRWgbNEkqO");
-        let sha256 = Proof::<Sha256> {
+        let sha256 = ScramState::<Sha256> {
             name: "user".to_owned(),
             password,
             nonce,

@@ -2,13 +2,13 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::{Scrape, bson::Document, bson::Value, error::MongoError};
+use super::{ScrapeContext, bson::BsonDocument, bson::BsonValue, error::MongoError};
 
 /// Seconds without a heartbeat after which an agent counts as lost.
 const SILENCE: f64 = 30.0;
 
 /// Writes the backup configuration, and the status of backups and agents.
-pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let config = find(look, "pbmConfig").await?;
     let is_there = f64::from(u8::from(!config.is_empty()));
     let help = "Whether backups are configured.";
@@ -17,7 +17,7 @@ pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     let Some(config) = config.first() else {
         return Ok(());
     };
-    let is_on = config.at(&["pitr", "enabled"]) == Some(&Value::Bool(true));
+    let is_on = config.at(&["pitr", "enabled"]) == Some(&BsonValue::Bool(true));
     let help = "Whether point-in-time recovery is enabled.";
     let name = "pbm_cluster_pitr_backup_enabled";
     look.samples
@@ -66,7 +66,7 @@ pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
         }
     }
     for agent in find(look, "pbmAgents").await? {
-        let part = |name| agent.at(&[name, "ok"]) == Some(&Value::Bool(true));
+        let part = |name| agent.at(&[name, "ok"]) == Some(&BsonValue::Bool(true));
         let status = match () {
             () if agent.number(&["hb"]) + SILENCE < now => 2.0,
             () if part("pbms") && part("nodes") && part("stors") => 0.0,
@@ -85,18 +85,21 @@ pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     Ok(())
 }
 
-async fn find(look: &mut Scrape<'_, '_>, collection: &str) -> Result<Vec<Document>, MongoError> {
-    let find = Document::default().with("find", collection);
+async fn find(
+    look: &mut ScrapeContext<'_, '_>,
+    collection: &str,
+) -> Result<Vec<BsonDocument>, MongoError> {
+    let find = BsonDocument::default().with("find", collection);
     look.server.all("admin", find).await
 }
 
 /// The role of the replica set member that an agent runs on.
-fn role(agent: &Document) -> &str {
+fn role(agent: &BsonDocument) -> &str {
     match agent.text(&["str"]) {
         "PRIMARY" => "P",
         "ARBITER" => "A",
         "SECONDARY" if agent.number(&["delay"]) != 0.0 => "D",
-        "SECONDARY" if agent.get("hdn") == Some(&Value::Bool(true)) => "H",
+        "SECONDARY" if agent.get("hdn") == Some(&BsonValue::Bool(true)) => "H",
         "SECONDARY" => "S",
         other => other,
     }

@@ -7,13 +7,13 @@ const DEPTH: usize = 100;
 
 /// An ordered list of named values.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Document(Vec<(String, Value)>);
+pub(super) struct BsonDocument(Vec<(String, BsonValue)>);
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Value {
+pub(super) enum BsonValue {
     Double(f64),
     Text(String),
-    Document(Document),
+    Document(BsonDocument),
     Array(Vec<Self>),
     Binary(Vec<u8>),
     Id([u8; 12]),
@@ -30,7 +30,7 @@ pub(super) enum Value {
 
 macro_rules! from {
     ($($from:ty => $kind:ident),* $(,)?) => {
-        $(impl From<$from> for Value {
+        $(impl From<$from> for BsonValue {
             fn from(value: $from) -> Self {
                 Self::$kind(value.into())
             }
@@ -39,11 +39,11 @@ macro_rules! from {
 }
 
 from! {
-    f64 => Double, &str => Text, String => Text, Document => Document, Vec<Value> => Array,
+    f64 => Double, &str => Text, String => Text, BsonDocument => BsonDocument, Vec<BsonValue> => Array,
     [u8; 12] => Id, bool => Bool, i32 => Int, i64 => Long,
 }
 
-impl Value {
+impl BsonValue {
     /// Returns the sample value, or `None` for strings and other non-numeric types.
     pub(super) fn number(&self) -> Option<f64> {
         match self {
@@ -63,7 +63,7 @@ impl Value {
         }
     }
 
-    pub(super) fn document(&self) -> Option<&Document> {
+    pub(super) fn document(&self) -> Option<&BsonDocument> {
         match self {
             Self::Document(document) => Some(document),
             _ => None,
@@ -71,25 +71,25 @@ impl Value {
     }
 }
 
-impl Document {
+impl BsonDocument {
     /// Appends a field.
     #[must_use]
-    pub(super) fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
+    pub(super) fn with(mut self, name: &str, value: impl Into<BsonValue>) -> Self {
         self.0.push((name.to_owned(), value.into()));
         self
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Value)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &BsonValue)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value))
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<&Value> {
+    pub(super) fn get(&self, name: &str) -> Option<&BsonValue> {
         let mut values = self.0.iter();
         values.find_map(|(found, value)| (found == name).then_some(value))
     }
 
     /// Returns the value at a path of field names.
-    pub(super) fn at(&self, path: &[&str]) -> Option<&Value> {
+    pub(super) fn at(&self, path: &[&str]) -> Option<&BsonValue> {
         let (last, folders) = path.split_last()?;
         let folder = folders
             .iter()
@@ -99,27 +99,29 @@ impl Document {
 
     /// Returns the number at `path`, or zero.
     pub(super) fn number(&self, path: &[&str]) -> f64 {
-        self.at(path).and_then(Value::number).unwrap_or_default()
+        self.at(path)
+            .and_then(BsonValue::number)
+            .unwrap_or_default()
     }
 
     /// Returns the string at `path`, or an empty string.
     pub(super) fn text(&self, path: &[&str]) -> &str {
-        self.at(path).and_then(Value::text).unwrap_or_default()
+        self.at(path).and_then(BsonValue::text).unwrap_or_default()
     }
 
     /// Returns the documents in the array at `path`, or none if it is not an array.
     pub(super) fn documents(&self, path: &[&str]) -> impl Iterator<Item = &Self> {
         let values = match self.at(path) {
-            Some(Value::Array(values)) => &values[..],
+            Some(BsonValue::Array(values)) => &values[..],
             _ => &[],
         };
-        values.iter().filter_map(Value::document)
+        values.iter().filter_map(BsonValue::document)
     }
 
     /// Merges the nested documents into one. MongoDB 8 groups its diagnostic data that way.
     pub(super) fn flattened(self) -> Self {
         let inner = self.0.into_iter().filter_map(|(_, value)| match value {
-            Value::Document(document) => Some(document.0),
+            BsonValue::Document(document) => Some(document.0),
             _ => None,
         });
         Self(inner.flatten().collect())
@@ -141,7 +143,7 @@ impl Document {
     /// # Errors
     /// If the input is not valid BSON.
     pub(super) fn decode(text: &[u8]) -> Result<Self, MongoError> {
-        let mut reader = Reader(text);
+        let mut reader = BsonReader(text);
         let document = reader.document(DEPTH);
         let document = document.filter(|_| reader.0.is_empty());
         document.ok_or(MongoError::Bson)
@@ -153,7 +155,7 @@ fn length(length: usize) -> [u8; 4] {
     u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes()
 }
 
-impl Value {
+impl BsonValue {
     fn encode(&self, name: &str, text: &mut Vec<u8>) {
         let kind = match self {
             Self::Double(_) => 0x01,
@@ -183,7 +185,7 @@ impl Value {
             Self::Array(values) => {
                 let values = values.iter().enumerate();
                 let values = values.map(|(index, value)| (index.to_string(), value.clone()));
-                text.extend(Document(values.collect()).encode());
+                text.extend(BsonDocument(values.collect()).encode());
             }
             Self::Binary(value) => {
                 text.extend(length(value.len()));
@@ -201,9 +203,9 @@ impl Value {
 }
 
 /// The unread input.
-struct Reader<'a>(&'a [u8]);
+struct BsonReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> BsonReader<'a> {
     fn take(&mut self, count: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(count)?;
         self.0 = rest;
@@ -233,7 +235,7 @@ impl<'a> Reader<'a> {
         Some(String::from_utf8_lossy(text).into_owned())
     }
 
-    fn document(&mut self, depth: usize) -> Option<Document> {
+    fn document(&mut self, depth: usize) -> Option<BsonDocument> {
         let depth = depth.checked_sub(1)?;
         let length = self.length()?;
         let mut inner = Self(self.take(length.checked_sub(4)?)?);
@@ -241,65 +243,65 @@ impl<'a> Reader<'a> {
         loop {
             let [kind] = inner.array()?;
             if kind == 0 {
-                return inner.0.is_empty().then_some(Document(values));
+                return inner.0.is_empty().then_some(BsonDocument(values));
             }
             let name = inner.name()?;
             values.push((name, inner.value(kind, depth)?));
         }
     }
 
-    fn value(&mut self, kind: u8, depth: usize) -> Option<Value> {
+    fn value(&mut self, kind: u8, depth: usize) -> Option<BsonValue> {
         let value = match kind {
-            0x01 => Value::Double(f64::from_le_bytes(self.array()?)),
-            0x02 | 0x0e => Value::Text(self.text()?),
-            0x03 => Value::Document(self.document(depth)?),
+            0x01 => BsonValue::Double(f64::from_le_bytes(self.array()?)),
+            0x02 | 0x0e => BsonValue::Text(self.text()?),
+            0x03 => BsonValue::Document(self.document(depth)?),
             0x04 => {
                 let values = self.document(depth)?.0.into_iter();
-                Value::Array(values.map(|(_, value)| value).collect())
+                BsonValue::Array(values.map(|(_, value)| value).collect())
             }
             0x05 => {
                 let length = self.length()?;
                 self.take(1)?;
-                Value::Binary(self.take(length)?.to_vec())
+                BsonValue::Binary(self.take(length)?.to_vec())
             }
-            0x07 => Value::Id(self.array()?),
-            0x08 => Value::Bool(self.array::<1>()? != [0]),
-            0x09 => Value::Date(i64::from_le_bytes(self.array()?)),
-            0x10 => Value::Int(i32::from_le_bytes(self.array()?)),
+            0x07 => BsonValue::Id(self.array()?),
+            0x08 => BsonValue::Bool(self.array::<1>()? != [0]),
+            0x09 => BsonValue::Date(i64::from_le_bytes(self.array()?)),
+            0x10 => BsonValue::Int(i32::from_le_bytes(self.array()?)),
             0x11 => {
                 let [_, seconds] = [self.array()?, self.array()?].map(u32::from_le_bytes);
-                Value::Timestamp(seconds)
+                BsonValue::Timestamp(seconds)
             }
-            0x12 => Value::Long(i64::from_le_bytes(self.array()?)),
+            0x12 => BsonValue::Long(i64::from_le_bytes(self.array()?)),
             // Undefined, null, max key and min key.
-            0x06 | 0x0a | 0x7f | 0xff => Value::Other,
+            0x06 | 0x0a | 0x7f | 0xff => BsonValue::Other,
             // A regular expression and its flags.
             0x0b => {
                 self.name()?;
                 self.name()?;
-                Value::Other
+                BsonValue::Other
             }
             // A DBPointer.
             0x0c => {
                 self.text()?;
                 self.take(12)?;
-                Value::Other
+                BsonValue::Other
             }
             // JavaScript code.
             0x0d => {
                 self.text()?;
-                Value::Other
+                BsonValue::Other
             }
             // JavaScript code with scope.
             0x0f => {
                 let length = self.length()?;
                 self.take(length.checked_sub(4)?)?;
-                Value::Other
+                BsonValue::Other
             }
             // Decimal128.
             0x13 => {
                 self.take(16)?;
-                Value::Other
+                BsonValue::Other
             }
             _ => return None,
         };
@@ -317,42 +319,45 @@ mod tests {
     fn matches_specification_examples() {
         // The examples of bsonspec.org.
         let hello = b"\x16\0\0\0\x02hello\0\x06\0\0\0world\0\0";
-        let document = Document::default().with("hello", "world");
+        let document = BsonDocument::default().with("hello", "world");
         assert_eq!(document.encode(), hello);
-        assert_eq!(Document::decode(hello).unwrap(), document);
+        assert_eq!(BsonDocument::decode(hello).unwrap(), document);
         let array = b"\x31\0\0\0\x04BSON\0\x26\0\0\0\x02\x30\0\x08\0\0\0awesome\0\x01\x31\0\x33\x33\x33\x33\x33\x33\
                       \x14\x40\x10\x32\0\xc2\x07\0\0\0\0";
         let values = vec!["awesome".into(), 5.05.into(), 1986.into()];
         assert_eq!(
-            Document::decode(array).unwrap(),
-            Document::default().with("BSON", values)
+            BsonDocument::decode(array).unwrap(),
+            BsonDocument::default().with("BSON", values)
         );
     }
 
     #[test]
     fn round_trips_all_types() {
-        let document = Document::default()
+        let document = BsonDocument::default()
             .with(
                 "a",
-                Document::default().with("b", Value::Binary(vec![1, 2])),
+                BsonDocument::default().with("b", BsonValue::Binary(vec![1, 2])),
             )
             .with("c", [7; 12])
             .with("d", true)
-            .with("e", Value::Date(-5))
-            .with("f", Value::Timestamp(9))
+            .with("e", BsonValue::Date(-5))
+            .with("f", BsonValue::Timestamp(9))
             .with("g", 1_i64 << 40)
-            .with("h", Value::Other);
-        assert_eq!(Document::decode(&document.encode()).unwrap(), document);
-        assert_eq!(document.at(&["a", "b"]), Some(&Value::Binary(vec![1, 2])));
+            .with("h", BsonValue::Other);
+        assert_eq!(BsonDocument::decode(&document.encode()).unwrap(), document);
+        assert_eq!(
+            document.at(&["a", "b"]),
+            Some(&BsonValue::Binary(vec![1, 2]))
+        );
     }
 
     proptest! {
         #[test]
         fn arbitrary_input_does_not_panic(mut text: Vec<u8>) {
-            let _ = Document::decode(&text);
+            let _ = BsonDocument::decode(&text);
             let length = length(text.len() + 4);
             text.splice(0..0, length);
-            let _ = Document::decode(&text);
+            let _ = BsonDocument::decode(&text);
         }
     }
 }

@@ -3,10 +3,10 @@
 use tokio::time::{Instant, timeout};
 
 use super::{
-    address::Address,
-    bson::{Document, Value},
+    address::ConnectionString,
+    bson::{BsonDocument, BsonValue},
     error::MongoError,
-    wire::Connection,
+    wire::MongoConnection,
 };
 use crate::dial::{Dialer, LIMIT};
 
@@ -15,22 +15,22 @@ const NAME: &str = "mongodb_exporter";
 
 /// A connected server.
 #[derive(Debug)]
-pub(super) struct Server {
-    connection: Connection,
+pub(super) struct ConnectedServer {
+    connection: MongoConnection,
     /// Its response to `isMaster`.
-    pub(super) hello: Document,
+    pub(super) hello: BsonDocument,
     /// The deadline for commands.
     end: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum ServerRole {
     Mongod,
     Mongos,
     Arbiter,
 }
 
-impl Role {
+impl ServerRole {
     pub(super) fn word(self) -> &'static str {
         match self {
             Self::Mongod => "mongod",
@@ -40,20 +40,20 @@ impl Role {
     }
 }
 
-impl Server {
+impl ConnectedServer {
     /// Connects to the server to monitor: the replica set's primary, or another member if there is
     /// none. With `is_direct`, uses the named server.
     ///
     /// # Errors
     /// If no server is reachable.
     pub(super) async fn find(
-        address: &Address,
+        address: &ConnectionString,
         dialer: &Dialer,
         is_direct: bool,
         end: Instant,
     ) -> Result<Self, MongoError> {
         let (places, account) = address.servers().await?;
-        let address = Address {
+        let address = ConnectionString {
             account,
             ..address.clone()
         };
@@ -81,23 +81,23 @@ impl Server {
     }
 
     async fn reach(
-        address: &Address,
+        address: &ConnectionString,
         dialer: &Dialer,
         place: &str,
         end: Instant,
     ) -> Result<Self, MongoError> {
         let reached = async {
             let stream = dialer.dial(place, LIMIT).await?;
-            let mut connection = Connection::new(stream);
+            let mut connection = MongoConnection::new(stream);
             let hello = hello(address, &mut connection).await?;
             if let Some(account) = &address.account {
                 let offered = match hello.get("saslSupportedMechs") {
-                    Some(Value::Array(offered)) => &offered[..],
+                    Some(BsonValue::Array(offered)) => &offered[..],
                     _ => &[],
                 };
-                let offered: Vec<_> = offered.iter().filter_map(Value::text).collect();
+                let offered: Vec<_> = offered.iter().filter_map(BsonValue::text).collect();
                 // An arbiter has no users and accepts a few commands without authentication.
-                if hello.get("arbiterOnly") != Some(&Value::Bool(true)) {
+                if hello.get("arbiterOnly") != Some(&BsonValue::Bool(true)) {
                     account.sign_in(&offered, &mut connection).await?;
                 }
             }
@@ -119,7 +119,7 @@ impl Server {
     /// unresponsive or its role changed.
     pub(super) async fn again(
         mut self,
-        address: &Address,
+        address: &ConnectionString,
         is_direct: bool,
         end: Instant,
     ) -> Option<Self> {
@@ -131,15 +131,15 @@ impl Server {
 
     /// Whether this is the preferred server: a primary, a router or a standalone server.
     fn is_first(&self) -> bool {
-        let is_primary = self.hello.get("ismaster") == Some(&Value::Bool(true));
-        is_primary || self.role() == Role::Mongos
+        let is_primary = self.hello.get("ismaster") == Some(&BsonValue::Bool(true));
+        is_primary || self.role() == ServerRole::Mongos
     }
 
-    pub(super) fn role(&self) -> Role {
+    pub(super) fn role(&self) -> ServerRole {
         match self.hello.get("arbiterOnly") {
-            Some(Value::Bool(true)) => Role::Arbiter,
-            _ if self.hello.text(&["msg"]) == "isdbgrid" => Role::Mongos,
-            _ => Role::Mongod,
+            Some(BsonValue::Bool(true)) => ServerRole::Arbiter,
+            _ if self.hello.text(&["msg"]) == "isdbgrid" => ServerRole::Mongos,
+            _ => ServerRole::Mongod,
         }
     }
 
@@ -147,12 +147,12 @@ impl Server {
     /// closed.
     ///
     /// # Errors
-    /// As [`Connection::run`].
+    /// As [`MongoConnection::run`].
     pub(super) async fn run(
         &mut self,
         database: &str,
-        command: Document,
-    ) -> Result<Document, MongoError> {
+        command: BsonDocument,
+    ) -> Result<BsonDocument, MongoError> {
         let command = command.with("maxTimeMS", self.left()?);
         self.connection.run(database, command).await
     }
@@ -160,12 +160,12 @@ impl Server {
     /// Runs a cursor command and returns all of its documents.
     ///
     /// # Errors
-    /// As [`Connection::run`].
+    /// As [`MongoConnection::run`].
     pub(super) async fn all(
         &mut self,
         database: &str,
-        command: Document,
-    ) -> Result<Vec<Document>, MongoError> {
+        command: BsonDocument,
+    ) -> Result<Vec<BsonDocument>, MongoError> {
         let command = command.with("maxTimeMS", self.left()?);
         self.connection.all(database, command).await
     }
@@ -173,30 +173,32 @@ impl Server {
     /// Runs an aggregation pipeline.
     ///
     /// # Errors
-    /// As [`Connection::run`].
+    /// As [`MongoConnection::run`].
     pub(super) async fn aggregate(
         &mut self,
         (database, collection): (&str, &str),
-        steps: Vec<Value>,
-    ) -> Result<Vec<Document>, MongoError> {
-        let command = Document::default()
+        steps: Vec<BsonValue>,
+    ) -> Result<Vec<BsonDocument>, MongoError> {
+        let command = BsonDocument::default()
             .with("aggregate", collection)
             .with("pipeline", steps)
-            .with("cursor", Document::default());
+            .with("cursor", BsonDocument::default());
         self.all(database, command).await
     }
 
     /// Counts the documents of a collection that match `filter`.
     ///
     /// # Errors
-    /// As [`Connection::run`].
+    /// As [`MongoConnection::run`].
     pub(super) async fn count(
         &mut self,
         place: (&str, &str),
-        filter: Document,
+        filter: BsonDocument,
     ) -> Result<f64, MongoError> {
-        let one = Document::default().with("$sum", 1);
-        let group = Document::default().with("_id", Value::Other).with("n", one);
+        let one = BsonDocument::default().with("$sum", 1);
+        let group = BsonDocument::default()
+            .with("_id", BsonValue::Other)
+            .with("n", one);
         let steps = vec![step("$match", filter), step("$group", group)];
         let found = self.aggregate(place, steps).await?;
         Ok(found.first().map_or(0.0, |found| found.number(&["n"])))
@@ -213,20 +215,23 @@ impl Server {
 }
 
 /// Builds an aggregation stage.
-pub(super) fn step(name: &str, what: impl Into<Value>) -> Value {
-    Document::default().with(name, what).into()
+pub(super) fn step(name: &str, what: impl Into<BsonValue>) -> BsonValue {
+    BsonDocument::default().with(name, what).into()
 }
 
 /// Runs the `hello` command under its old name, which every server version supports.
-async fn hello(address: &Address, connection: &mut Connection) -> Result<Document, MongoError> {
-    let name = |name: &str| Document::default().with("name", name);
+async fn hello(
+    address: &ConnectionString,
+    connection: &mut MongoConnection,
+) -> Result<BsonDocument, MongoError> {
+    let name = |name: &str| BsonDocument::default().with("name", name);
     let driver = name("corten").with("version", env!("CARGO_PKG_VERSION"));
-    let system = Document::default().with("type", std::env::consts::OS);
-    let client = Document::default()
+    let system = BsonDocument::default().with("type", std::env::consts::OS);
+    let client = BsonDocument::default()
         .with("application", name(NAME))
         .with("driver", driver)
         .with("os", system);
-    let mut command = Document::default().with("isMaster", 1);
+    let mut command = BsonDocument::default().with("isMaster", 1);
     // Client metadata may be sent only once per connection.
     if connection.is_new() {
         command = command.with("client", client);

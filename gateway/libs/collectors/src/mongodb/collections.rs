@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::{
-    Scrape,
-    bson::{Document, Value},
+    ScrapeContext,
+    bson::{BsonDocument, BsonValue},
     client::step,
     command,
     error::MongoError,
@@ -17,7 +17,7 @@ const OWN: [&str; 3] = ["admin", "config", "local"];
 const PROFILED: Duration = Duration::from_secs(30);
 
 /// Lists the databases that the user can access.
-async fn names(look: &mut Scrape<'_, '_>) -> Result<Vec<String>, MongoError> {
+async fn names(look: &mut ScrapeContext<'_, '_>) -> Result<Vec<String>, MongoError> {
     let command = command("listDatabases")
         .with("nameOnly", true)
         .with("authorizedDatabases", true);
@@ -27,16 +27,16 @@ async fn names(look: &mut Scrape<'_, '_>) -> Result<Vec<String>, MongoError> {
 }
 
 /// Lists all collections with their databases. Views are skipped because they have no size.
-async fn all(look: &mut Scrape<'_, '_>) -> Result<Vec<(String, String)>, MongoError> {
+async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<Vec<(String, String)>, MongoError> {
     let mut all = Vec::new();
     for database in names(look).await? {
         if OWN.contains(&&*database) {
             continue;
         }
         let kinds = vec!["collection".into(), "timeseries".into()];
-        let kinds = Document::default().with("$in", kinds);
+        let kinds = BsonDocument::default().with("$in", kinds);
         let command = command("listCollections")
-            .with("filter", Document::default().with("type", kinds))
+            .with("filter", BsonDocument::default().with("type", kinds))
             .with("nameOnly", true)
             .with("authorizedCollections", true);
         let found = look.server.all(&database, command).await?;
@@ -48,7 +48,7 @@ async fn all(look: &mut Scrape<'_, '_>) -> Result<Vec<(String, String)>, MongoEr
 }
 
 /// Writes database sizes.
-pub(super) async fn databases(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn databases(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let mut failed = None;
     for database in names(look).await? {
         let mut command = command("dbStats").with("scale", 1);
@@ -72,19 +72,19 @@ pub(super) async fn databases(look: &mut Scrape<'_, '_>) -> Result<(), MongoErro
 }
 
 /// Writes the size and latency of each collection.
-pub(super) async fn sizes(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
-    let latency = Document::default().with("histograms", false);
-    let what = Document::default()
+pub(super) async fn sizes(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
+    let latency = BsonDocument::default().with("histograms", false);
+    let what = BsonDocument::default()
         .with("latencyStats", latency)
-        .with("storageStats", Document::default().with("scale", 1));
+        .with("storageStats", BsonDocument::default().with("scale", 1));
     // These fields have hundreds of values per collection and index.
-    let without = Document::default()
+    let without = BsonDocument::default()
         .with("storageStats.wiredTiger", 0)
         .with("storageStats.indexDetails", 0);
     let steps = vec![step("$collStats", what), step("$project", without)];
     each(look, &steps, |look, labels, found| {
         let mut labels = look.labels_with(&labels);
-        if let Some(shard) = found.get("shard").and_then(Value::text) {
+        if let Some(shard) = found.get("shard").and_then(BsonValue::text) {
             labels.push(("shard", shard.to_owned()));
         }
         look.samples.new_document("collstats", found, &labels);
@@ -93,12 +93,12 @@ pub(super) async fn sizes(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
 }
 
 /// Writes index usage.
-pub(super) async fn indexes(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
-    let steps = vec![step("$indexStats", Document::default())];
+pub(super) async fn indexes(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
+    let steps = vec![step("$indexStats", BsonDocument::default())];
     each(look, &steps, |look, labels, found| {
-        let uses = Document::default().with("ops", found.number(&["accesses", "ops"]));
-        let mut shown = Document::default().with("accesses", uses);
-        if let Some(is_building) = found.get("building").and_then(Value::number) {
+        let uses = BsonDocument::default().with("ops", found.number(&["accesses", "ops"]));
+        let mut shown = BsonDocument::default().with("accesses", uses);
+        if let Some(is_building) = found.get("building").and_then(BsonValue::number) {
             shown = shown.with("building", is_building);
         }
         let [database, collection] = labels;
@@ -111,9 +111,9 @@ pub(super) async fn indexes(look: &mut Scrape<'_, '_>) -> Result<(), MongoError>
 
 /// Runs an aggregation on each collection and writes the results.
 async fn each(
-    look: &mut Scrape<'_, '_>,
-    steps: &[Value],
-    show: impl Fn(&mut Scrape<'_, '_>, [(&'static str, &str); 2], &Document),
+    look: &mut ScrapeContext<'_, '_>,
+    steps: &[BsonValue],
+    show: impl Fn(&mut ScrapeContext<'_, '_>, [(&'static str, &str); 2], &BsonDocument),
 ) -> Result<(), MongoError> {
     let mut failed = None;
     for (database, collection) in all(look).await? {
@@ -137,10 +137,10 @@ async fn each(
 }
 
 /// Writes the time spent on each collection.
-pub(super) async fn top(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn top(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let answer = look.server.run("admin", command("top")).await?;
-    let totals = answer.get("totals").and_then(Value::document);
-    for (place, used) in totals.into_iter().flat_map(Document::iter) {
+    let totals = answer.get("totals").and_then(BsonValue::document);
+    for (place, used) in totals.into_iter().flat_map(BsonDocument::iter) {
         // Skip the `note` field.
         let Some(used) = used.document() else {
             continue;
@@ -153,17 +153,17 @@ pub(super) async fn top(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
 }
 
 /// Writes the number of profiled slow operations in each database.
-pub(super) async fn profile(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn profile(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let since = since.unwrap_or_default().saturating_sub(PROFILED);
-    let since = Value::Date(i64::try_from(since.as_millis()).unwrap_or_default());
+    let since = BsonValue::Date(i64::try_from(since.as_millis()).unwrap_or_default());
     for database in names(look).await? {
-        let recent = Document::default().with("$gte", since.clone());
-        let recent = Document::default().with("ts", recent);
+        let recent = BsonDocument::default().with("$gte", since.clone());
+        let recent = BsonDocument::default().with("ts", recent);
         let place = (&*database, "system.profile");
         let count = look.server.count(place, recent).await?;
         let labels = look.labels_with(&[("database", &database)]);
-        let count = Document::default().with("count", count);
+        let count = BsonDocument::default().with("count", count);
         look.samples.document("profile_slow_query", &count, &labels);
     }
     Ok(())

@@ -3,13 +3,13 @@
 use std::ops::Add;
 
 use super::{
-    Scrape,
-    bson::{Document, Value},
-    client::Role,
+    ScrapeContext,
+    bson::{BsonDocument, BsonValue},
+    client::ServerRole,
     command,
     error::MongoError,
     replicas,
-    samples::Sample,
+    samples::FlattenedSample,
     shards,
 };
 use protos::prometheus::MetricKind;
@@ -73,19 +73,19 @@ const SUMS: [(&str, &str, [&[&str]; 2]); 2] = [
 
 /// Writes all server statistics. Falls back to `serverStatus` if diagnostic data is disabled or not
 /// permitted.
-pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let role = look.server.role();
     let told = match look.server.run("admin", command("getDiagnosticData")).await {
         Ok(mut answer) => Ok(data(&mut answer)),
         Err(why) => {
             let status = look.server.run("admin", command("serverStatus")).await;
-            let status = status.map(|status| Document::default().with("serverStatus", status));
+            let status = status.map(|status| BsonDocument::default().with("serverStatus", status));
             status.map_err(|_| why)
         }
     };
     // Arbiters reject both commands.
     let told = match (told, role) {
-        (Err(_), Role::Arbiter) => Ok(Document::default()),
+        (Err(_), ServerRole::Arbiter) => Ok(BsonDocument::default()),
         (told, _) => told,
     };
     if let Ok(told) = &told {
@@ -94,17 +94,17 @@ pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     version(look).await;
     if look.options.has_old_names {
         match role {
-            Role::Arbiter => replicas::arbiter(look),
-            Role::Mongos => shards::summary(look).await,
-            Role::Mongod => {}
+            ServerRole::Arbiter => replicas::arbiter(look),
+            ServerRole::Mongos => shards::summary(look).await,
+            ServerRole::Mongod => {}
         }
     }
     told.map(drop)
 }
 
 /// Extracts the data from a `getDiagnosticData` response.
-fn data(answer: &mut Document) -> Document {
-    let data = answer.at(&["data"]).and_then(Value::document).cloned();
+fn data(answer: &mut BsonDocument) -> BsonDocument {
+    let data = answer.at(&["data"]).and_then(BsonValue::document).cloned();
     let data = data.unwrap_or_default();
     // Since version 8, the data is split into sections.
     match data.get("common") {
@@ -113,14 +113,14 @@ fn data(answer: &mut Document) -> Document {
     }
 }
 
-async fn counts(look: &mut Scrape<'_, '_>, told: &Document) {
+async fn counts(look: &mut ScrapeContext<'_, '_>, told: &BsonDocument) {
     let labels = look.labels.clone();
     look.samples.document("", told, &labels);
     let status = |path: &[&str]| told.at(&[&["serverStatus"], path].concat());
     for (metric, resource, mode, place) in LOCKS {
         let found = status(&["locks", resource, place, mode]);
-        if let Some(value) = found.and_then(Value::number) {
-            look.samples.write(Sample {
+        if let Some(value) = found.and_then(BsonValue::number) {
+            look.samples.write(FlattenedSample {
                 name: format!("mongodb_ss_locks_{metric}"),
                 help: format!("serverStatus.locks, {metric}"),
                 kind: MetricKind::Unknown,
@@ -143,22 +143,22 @@ async fn counts(look: &mut Scrape<'_, '_>, told: &Document) {
             look.samples.gauge(name, help, Vec::new(), sum);
         }
     }
-    if look.server.role() == Role::Mongos {
+    if look.server.role() == ServerRole::Mongos {
         return;
     }
-    if let Some(engine) = status(&["storageEngine", "name"]).and_then(Value::text) {
+    if let Some(engine) = status(&["storageEngine", "name"]).and_then(BsonValue::text) {
         let labels = vec![("engine", engine.to_owned())];
         let help = "Storage engine of the server.";
         look.samples
             .gauge("mongod_storage_engine", help, labels, 1.0);
     }
-    if look.server.role() == Role::Mongod {
+    if look.server.role() == ServerRole::Mongod {
         replicas::state(look, told).await;
     }
 }
 
 /// Writes whether encryption at rest is enabled, a feature of Percona Server.
-async fn encryption(look: &mut Scrape<'_, '_>) {
+async fn encryption(look: &mut ScrapeContext<'_, '_>) {
     let options = look.server.run("admin", command("getCmdLineOpts")).await;
     let options = options.unwrap_or_default();
     let security = |name| options.at(&["parsed", "security", name]);
@@ -179,13 +179,15 @@ async fn encryption(look: &mut Scrape<'_, '_>) {
         .gauge("security_encryption_enabled", help, labels, 1.0);
 }
 
-async fn version(look: &mut Scrape<'_, '_>) {
+async fn version(look: &mut ScrapeContext<'_, '_>) {
     let built = look.server.run("admin", command("buildInfo")).await;
     let Ok(built) = built else {
         return;
     };
     let is_enterprise = match built.get("modules") {
-        Some(Value::Array(modules)) => modules.first().and_then(Value::text) == Some("enterprise"),
+        Some(BsonValue::Array(modules)) => {
+            modules.first().and_then(BsonValue::text) == Some("enterprise")
+        }
         _ => false,
     };
     let labels = vec![
@@ -217,7 +219,7 @@ async fn version(look: &mut Scrape<'_, '_>) {
 }
 
 /// Writes the feature compatibility version.
-pub(super) async fn compatibility(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn compatibility(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let command = command("getParameter").with("featureCompatibilityVersion", 1);
     let answer = look.server.run("admin", command).await?;
     let version = answer.text(&["featureCompatibilityVersion", "version"]);
@@ -231,12 +233,12 @@ pub(super) async fn compatibility(look: &mut Scrape<'_, '_>) -> Result<(), Mongo
 }
 
 /// Writes long-running operations.
-pub(super) async fn operations(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn operations(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let slow = look.options.slow_operations.unwrap_or_default();
     let slow = i64::try_from(slow.as_micros()).unwrap_or(i64::MAX);
-    let is = |name: &str, value: Value| Document::default().with(name, value);
+    let is = |name: &str, value: BsonValue| BsonDocument::default().with(name, value);
     let own = is("$regex", "^admin.*|^local.*".into());
-    let command = Document::default()
+    let command = BsonDocument::default()
         .with("currentOp", true)
         .with("active", true)
         .with(
@@ -252,8 +254,11 @@ pub(super) async fn operations(look: &mut Scrape<'_, '_>) -> Result<(), MongoErr
         let (database, collection) = place.split_once('.').unwrap_or((&place, ""));
         let id = match operation.get("opid") {
             // In a sharded cluster, the ID is a string prefixed with the shard name.
-            Some(Value::Text(id)) => id.clone(),
-            id => id.and_then(Value::number).unwrap_or_default().to_string(),
+            Some(BsonValue::Text(id)) => id.clone(),
+            id => id
+                .and_then(BsonValue::number)
+                .unwrap_or_default()
+                .to_string(),
         };
         let more = [
             ("opid", &*id),

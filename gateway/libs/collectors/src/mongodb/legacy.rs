@@ -1,6 +1,6 @@
 //! Metric names from the first version of `mongodb_exporter`, which many dashboards still use.
 
-use super::samples::Sample;
+use super::samples::FlattenedSample;
 
 /// Each row has a metric name, its legacy name, a label rename (`new=old` or `-`), and label value
 /// renames.
@@ -92,17 +92,17 @@ ss_wt_concurrentTransactions ss_wt_concurrentTransactions_totalTickets txn_rw re
 ";
 
 /// Applies [`REPLACED`] to a sample.
-pub(super) fn replaced(sample: Sample) -> Sample {
+pub(super) fn replaced(sample: FlattenedSample) -> FlattenedSample {
     let replaced = joined(REPLACED, &sample).next();
     replaced.unwrap_or(sample)
 }
 
 /// Returns the legacy equivalents of a sample.
-pub(super) fn old(sample: &Sample) -> Vec<Sample> {
+pub(super) fn old(sample: &FlattenedSample) -> Vec<FlattenedSample> {
     renamed(sample).chain(joined(JOINED, sample)).collect()
 }
 
-fn renamed(sample: &Sample) -> impl Iterator<Item = Sample> {
+fn renamed(sample: &FlattenedSample) -> impl Iterator<Item = FlattenedSample> {
     let name = sample.name.strip_prefix("mongodb_").unwrap_or_default();
     RENAMED.lines().filter_map(move |row| {
         let mut words = row.split(' ');
@@ -125,7 +125,7 @@ fn renamed(sample: &Sample) -> impl Iterator<Item = Sample> {
     })
 }
 
-fn joined(table: &'static str, sample: &Sample) -> impl Iterator<Item = Sample> {
+fn joined(table: &'static str, sample: &FlattenedSample) -> impl Iterator<Item = FlattenedSample> {
     let name = sample.name.strip_prefix("mongodb_").unwrap_or_default();
     table.lines().filter_map(move |row| {
         let mut words = row.split(' ');
@@ -133,7 +133,7 @@ fn joined(table: &'static str, sample: &Sample) -> impl Iterator<Item = Sample> 
         let (old, label) = (words.next()?, words.next()?);
         let mut ends = words.filter_map(|word| word.split_once('='));
         let (_, value) = ends.find(|(known, _)| *known == end)?;
-        Some(Sample {
+        Some(FlattenedSample {
             name: format!("mongodb_{old}"),
             labels: vec![(label, value.to_owned())],
             ..sample.clone()

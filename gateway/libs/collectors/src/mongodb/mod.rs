@@ -20,7 +20,7 @@ mod shards;
 mod tests;
 mod wire;
 
-pub use address::{Address, AddressError, Tls};
+pub use address::{AddressError, ConnectionString, TlsOptions};
 
 use std::time::Duration;
 
@@ -31,14 +31,14 @@ use tokio::{
 };
 
 use self::error::MongoError;
-use crate::{dial::Dialer, log_once::LogOnce, page::Page};
-use bson::Document;
-use client::{Role, Server};
-use samples::{Labels, Samples};
+use crate::{dial::Dialer, log_once::LogOnce, page::ExpositionWriter};
+use bson::BsonDocument;
+use client::{ConnectedServer, ServerRole};
+use samples::{Labels, SampleWriter};
 
 /// Selects the metrics to collect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Options {
+pub struct MongoDbOptions {
     /// Whether to query the named server regardless of its replica set role.
     pub is_direct: bool,
     /// Whether to also expose legacy metric names.
@@ -76,31 +76,31 @@ pub struct Options {
 /// The MongoDB collector.
 #[derive(Debug)]
 pub struct MongoDb {
-    address: Address,
+    address: ConnectionString,
     dialer: Dialer,
-    options: Options,
+    options: MongoDbOptions,
     /// The shared connection, which serializes collections.
-    kept: Mutex<Option<Server>>,
+    kept: Mutex<Option<ConnectedServer>>,
     said: LogOnce,
 }
 
 /// The state of one collection.
-struct Scrape<'a, 'b> {
-    server: &'a mut Server,
-    samples: Samples<'a, 'b>,
+struct ScrapeContext<'a, 'b> {
+    server: &'a mut ConnectedServer,
+    samples: SampleWriter<'a, 'b>,
     /// Cluster and replica set labels, used on almost all metrics.
     labels: Labels,
-    options: Options,
+    options: MongoDbOptions,
 }
 
 impl MongoDb {
     /// Creates the collector.
-    pub fn new(address: Address, dialer: Dialer, options: Options) -> Self {
+    pub fn new(address: ConnectionString, dialer: Dialer, options: MongoDbOptions) -> Self {
         let is_direct = options.is_direct || address.is_direct;
         Self {
             address,
             dialer,
-            options: Options {
+            options: MongoDbOptions {
                 is_direct,
                 ..options
             },
@@ -118,8 +118,8 @@ impl MongoDb {
         let place = self.address.hosts.join(",");
         let part = format!("MongoDB at {place}");
         self.said.failed(&part, server.as_ref().err());
-        let page = &mut Page::new(exposition);
-        let mut samples = Samples::new(page, self.options.has_old_names);
+        let page = &mut ExpositionWriter::new(exposition);
+        let mut samples = SampleWriter::new(page, self.options.has_old_names);
         let role = server.as_ref().map_or("", |server| server.role().word());
         let labels = vec![("cluster_role", role.to_owned())];
         let is_up = f64::from(u8::from(server.is_ok()));
@@ -128,7 +128,7 @@ impl MongoDb {
         let Ok(mut server) = server else {
             return;
         };
-        let mut look = Scrape {
+        let mut look = ScrapeContext {
             server: &mut server,
             samples,
             labels: Labels::new(),
@@ -146,23 +146,27 @@ impl MongoDb {
     }
 
     /// Reuses the previous connection if its server is still suitable, or selects another.
-    async fn server(&self, kept: Option<Server>, end: Instant) -> Result<Server, MongoError> {
+    async fn server(
+        &self,
+        kept: Option<ConnectedServer>,
+        end: Instant,
+    ) -> Result<ConnectedServer, MongoError> {
         let is_direct = self.options.is_direct;
         if let Some(server) = kept
             && let Some(server) = server.again(&self.address, is_direct, end).await
         {
             return Ok(server);
         }
-        Server::find(&self.address, &self.dialer, is_direct, end).await
+        ConnectedServer::find(&self.address, &self.dialer, is_direct, end).await
     }
 }
 
-impl Scrape<'_, '_> {
+impl ScrapeContext<'_, '_> {
     async fn all(&mut self, place: &str, said: &LogOnce) {
         self.labels = replicas::place(self.server).await;
         let options = self.options;
         let role = self.server.role();
-        let (is_router, is_arbiter) = (role == Role::Mongos, role == Role::Arbiter);
+        let (is_router, is_arbiter) = (role == ServerRole::Mongos, role == ServerRole::Arbiter);
         // Arbiters and routers store no data.
         let has_data = !is_router && !is_arbiter;
         macro_rules! part {
@@ -228,8 +232,8 @@ impl Scrape<'_, '_> {
 }
 
 /// Writes the duration of a collector.
-fn took(part: &str, begun: Instant, samples: &mut Samples) {
-    samples.write(samples::Sample {
+fn took(part: &str, begun: Instant, samples: &mut SampleWriter) {
+    samples.write(samples::FlattenedSample {
         name: "collector_scrape_time_ms".to_owned(),
         help: "Duration of the collector, in milliseconds.".to_owned(),
         kind: protos::prometheus::MetricKind::Gauge,
@@ -242,6 +246,6 @@ fn took(part: &str, begun: Instant, samples: &mut Samples) {
 }
 
 /// Builds a command without arguments.
-fn command(name: &str) -> Document {
-    Document::default().with(name, 1)
+fn command(name: &str) -> BsonDocument {
+    BsonDocument::default().with(name, 1)
 }

@@ -1,9 +1,9 @@
 //! Replica set metrics.
 
 use super::{
-    Scrape,
-    bson::{Document, Value},
-    client::{Role, Server},
+    ScrapeContext,
+    bson::{BsonDocument, BsonValue},
+    client::{ConnectedServer, ServerRole},
     command,
     error::MongoError,
     samples::Labels,
@@ -16,7 +16,7 @@ const UNKNOWN: f64 = 6.0;
 const ARBITER: f64 = 7.0;
 
 /// Builds the labels that identify a server's cluster and replica set.
-pub(super) async fn place(server: &mut Server) -> Labels {
+pub(super) async fn place(server: &mut ConnectedServer) -> Labels {
     let options = server.run("admin", command("getCmdLineOpts")).await;
     let options = options.unwrap_or_default();
     let role = match options.at(&["parsed", "sharding", "configDB"]) {
@@ -38,14 +38,14 @@ pub(super) async fn place(server: &mut Server) -> Labels {
 }
 
 /// Returns the ID of the server's sharded cluster, or else of its replica set.
-async fn cluster(server: &mut Server, config: &Document) -> String {
-    let shard = Document::default().with("_id", "shardIdentity");
+async fn cluster(server: &mut ConnectedServer, config: &BsonDocument) -> String {
+    let shard = BsonDocument::default().with("_id", "shardIdentity");
     for (place, filter) in [
-        (("config", "version"), Document::default()),
+        (("config", "version"), BsonDocument::default()),
         (("admin", "system.version"), shard),
     ] {
         let (database, collection) = place;
-        let find = Document::default()
+        let find = BsonDocument::default()
             .with("find", collection)
             .with("filter", filter)
             .with("limit", 1)
@@ -59,9 +59,9 @@ async fn cluster(server: &mut Server, config: &Document) -> String {
     id(config.at(&["config", "settings", "replicaSetId"])).unwrap_or_default()
 }
 
-fn id(value: Option<&Value>) -> Option<String> {
+fn id(value: Option<&BsonValue>) -> Option<String> {
     match value {
-        Some(Value::Id(id)) => Some(id.iter().map(|byte| format!("{byte:02x}")).collect()),
+        Some(BsonValue::Id(id)) => Some(id.iter().map(|byte| format!("{byte:02x}")).collect()),
         _ => None,
     }
 }
@@ -72,7 +72,7 @@ fn is_alone(error: &MongoError) -> bool {
 }
 
 /// Writes the status of the replica set members.
-pub(super) async fn status(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn status(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     match look.server.run("admin", command("replSetGetStatus")).await {
         Ok(status) => {
             let labels = look.labels.clone();
@@ -85,27 +85,27 @@ pub(super) async fn status(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> 
 }
 
 /// Writes the replica set configuration.
-pub(super) async fn config(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn config(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     match look.server.run("admin", command("replSetGetConfig")).await {
         Ok(answer) => {
             let labels = look.labels.clone();
-            let config = answer.get("config").and_then(Value::document);
+            let config = answer.get("config").and_then(BsonValue::document);
             let config = config.cloned().unwrap_or_default();
             look.samples.document("rs_cfg", &config, &labels);
             Ok(())
         }
         // Arbiters reject the command without authentication.
-        Err(why) if is_alone(&why) || look.server.role() == Role::Arbiter => Ok(()),
+        Err(why) if is_alone(&why) || look.server.role() == ServerRole::Arbiter => Ok(()),
         Err(why) => Err(why),
     }
 }
 
 /// Writes the legacy replica set metrics of an arbiter.
-pub(super) fn arbiter(look: &mut Scrape<'_, '_>) {
+pub(super) fn arbiter(look: &mut ScrapeContext<'_, '_>) {
     let hello = &look.server.hello;
     let set = vec![("set", hello.text(&["setName"]).to_owned())];
     let count = |name| match hello.get(name) {
-        Some(Value::Array(members)) => members.len(),
+        Some(BsonValue::Array(members)) => members.len(),
         _ => 0,
     };
     let members = (count("hosts") + count("arbiters")) as f64;
@@ -122,27 +122,27 @@ const STATE_AND_NUMBER: (&str, &str) = (
 );
 
 /// Writes the legacy metrics for replica set state and the oplog window.
-pub(super) async fn state(look: &mut Scrape<'_, '_>, told: &Document) {
+pub(super) async fn state(look: &mut ScrapeContext<'_, '_>, told: &BsonDocument) {
     let own = look.server.run("admin", command("replSetGetStatus")).await;
     let own = own.unwrap_or_default();
-    let state = own.get("myState").and_then(Value::number);
+    let state = own.get("myState").and_then(BsonValue::number);
     let set = vec![("set", own.text(&["set"]).to_owned())];
     let (help, number) = STATE_AND_NUMBER;
     let name = "mongod_replset_my_state";
     look.samples
         .gauge(name, help, set, state.unwrap_or(UNKNOWN));
 
-    if let Some(status) = told.get("replSetGetStatus").and_then(Value::document) {
+    if let Some(status) = told.get("replSetGetStatus").and_then(BsonValue::document) {
         members(look, status, number);
     }
     for (order, name, help) in [
         (-1, "head", "Unix time of the newest oplog entry."),
         (1, "tail", "Unix time of the oldest oplog entry."),
     ] {
-        let find = Document::default()
+        let find = BsonDocument::default()
             .with("find", "oplog.rs")
-            .with("sort", Document::default().with("$natural", order))
-            .with("projection", Document::default().with("ts", 1))
+            .with("sort", BsonDocument::default().with("$natural", order))
+            .with("projection", BsonDocument::default().with("ts", 1))
             .with("limit", 1)
             .with("singleBatch", true);
         let found = look.server.all("local", find).await.unwrap_or_default();
@@ -154,7 +154,7 @@ pub(super) async fn state(look: &mut Scrape<'_, '_>, told: &Document) {
     }
 }
 
-fn members(look: &mut Scrape<'_, '_>, status: &Document, help: &str) {
+fn members(look: &mut ScrapeContext<'_, '_>, status: &BsonDocument, help: &str) {
     let set = status.text(&["set"]);
     let members: Vec<_> = status.documents(&["members"]).collect();
     let mut gauge = |name: &str, help: &str, labels: &Labels, value: f64| {
@@ -164,16 +164,16 @@ fn members(look: &mut Scrape<'_, '_>, status: &Document, help: &str) {
     let count = members.len() as f64;
     let of_set = vec![("set", set.to_owned())];
     gauge("number_of_members", help, &of_set, count);
-    let state = |member: &Document| member.text(&["stateStr"]).to_owned();
+    let state = |member: &BsonDocument| member.text(&["stateStr"]).to_owned();
     // Returns a Unix time, or `None` if the member never reported it.
-    let seconds = |member: &Document, name: &str| {
+    let seconds = |member: &BsonDocument, name: &str| {
         let at = (member.get(name)?.number()? / 1e3).floor();
         (at != 0.0).then_some(at)
     };
     let primary = members.iter().find(|member| state(member) == "PRIMARY");
     let newest = primary.and_then(|primary| seconds(primary, "optimeDate"));
     for member in &members {
-        let is_self = member.get("self") == Some(&Value::Bool(true));
+        let is_self = member.get("self") == Some(&BsonValue::Bool(true));
         let labels = vec![
             ("name", member.text(&["name"]).to_owned()),
             ("state", state(member)),
@@ -195,7 +195,7 @@ fn members(look: &mut Scrape<'_, '_>, status: &Document, help: &str) {
             let lag = (newest - own).abs();
             gauge("member_replication_lag", help, &labels, lag);
         }
-        if let Some(ping) = member.get("pingMs").and_then(Value::number) {
+        if let Some(ping) = member.get("pingMs").and_then(BsonValue::number) {
             let help = "Round-trip time to the member, in milliseconds.";
             gauge("member_ping_ms", help, &labels, ping);
         }

@@ -5,17 +5,17 @@ use std::collections::HashSet;
 use protos::prometheus::MetricKind;
 
 use super::{
-    bson::{Document, Value},
+    bson::{BsonDocument, BsonValue},
     legacy, names,
 };
-use crate::page::Page;
+use crate::page::ExpositionWriter;
 
 /// Labels with static names.
 pub(super) type Labels = Vec<(&'static str, String)>;
 
 /// One sample.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Sample {
+pub(super) struct FlattenedSample {
     pub(super) name: String,
     pub(super) help: String,
     pub(super) kind: MetricKind,
@@ -24,15 +24,15 @@ pub(super) struct Sample {
 }
 
 /// Writes samples and drops duplicates, because different paths can give the same name.
-pub(super) struct Samples<'a, 'b> {
-    page: &'a mut Page<'b>,
+pub(super) struct SampleWriter<'a, 'b> {
+    page: &'a mut ExpositionWriter<'b>,
     /// Whether to also write legacy names.
     has_old_names: bool,
     seen: HashSet<(String, Labels)>,
 }
 
-impl<'a, 'b> Samples<'a, 'b> {
-    pub(super) fn new(page: &'a mut Page<'b>, has_old_names: bool) -> Self {
+impl<'a, 'b> SampleWriter<'a, 'b> {
+    pub(super) fn new(page: &'a mut ExpositionWriter<'b>, has_old_names: bool) -> Self {
         Self {
             page,
             has_old_names,
@@ -42,7 +42,7 @@ impl<'a, 'b> Samples<'a, 'b> {
 
     /// Writes a gauge with an explicit name.
     pub(super) fn gauge(&mut self, name: &str, help: &str, labels: Labels, value: f64) {
-        self.write(Sample {
+        self.write(FlattenedSample {
             name: format!("mongodb_{name}"),
             help: help.to_owned(),
             kind: MetricKind::Gauge,
@@ -52,7 +52,7 @@ impl<'a, 'b> Samples<'a, 'b> {
     }
 
     /// Writes all numeric fields of a document. `place` is its path, and can be empty.
-    pub(super) fn document(&mut self, place: &str, document: &Document, labels: &Labels) {
+    pub(super) fn document(&mut self, place: &str, document: &BsonDocument, labels: &Labels) {
         let place = match place {
             "" => String::new(),
             place => format!("{place}."),
@@ -61,20 +61,20 @@ impl<'a, 'b> Samples<'a, 'b> {
     }
 
     /// Like [`Self::document`], for metrics that have no legacy names.
-    pub(super) fn new_document(&mut self, place: &str, document: &Document, labels: &Labels) {
+    pub(super) fn new_document(&mut self, place: &str, document: &BsonDocument, labels: &Labels) {
         self.all(&format!("{place}."), document, labels, false);
     }
 
-    fn all(&mut self, place: &str, document: &Document, labels: &Labels, has_old_names: bool) {
+    fn all(&mut self, place: &str, document: &BsonDocument, labels: &Labels, has_old_names: bool) {
         let group = names::grouped_by(place);
         for (name, value) in document.iter().filter(|(name, _)| *name != "histograms") {
             let mut own = labels.clone();
             own.extend(group.map(|label| (label, name.to_owned())));
             let next = format!("{place}{}.", group.unwrap_or(name));
             match value {
-                Value::Document(inner) => self.all(&next, inner, &own, has_old_names),
-                Value::Array(values) => {
-                    for member in values.iter().filter_map(Value::document) {
+                BsonValue::Document(inner) => self.all(&next, inner, &own, has_old_names),
+                BsonValue::Array(values) => {
+                    for member in values.iter().filter_map(BsonValue::document) {
                         let own = with_member(&own, member);
                         self.all(&next, member, &own, has_old_names);
                     }
@@ -103,7 +103,7 @@ impl<'a, 'b> Samples<'a, 'b> {
             None => format!("{place}{name}"),
         };
         let is_count = name.to_ascii_lowercase().ends_with("count");
-        let sample = legacy::replaced(Sample {
+        let sample = legacy::replaced(FlattenedSample {
             name: names::metric(&path),
             help: path,
             kind: if is_count {
@@ -123,7 +123,7 @@ impl<'a, 'b> Samples<'a, 'b> {
         old.into_iter().for_each(|old| self.write(old));
     }
 
-    pub(super) fn write(&mut self, mut sample: Sample) {
+    pub(super) fn write(&mut self, mut sample: FlattenedSample) {
         sample.labels.sort_unstable();
         let labels: Vec<(&str, &str)> = sample
             .labels
@@ -140,13 +140,13 @@ impl<'a, 'b> Samples<'a, 'b> {
 }
 
 /// Adds the name and state of a replica set member to `labels`.
-fn with_member(labels: &Labels, member: &Document) -> Labels {
+fn with_member(labels: &Labels, member: &BsonDocument) -> Labels {
     let mut labels = labels.clone();
-    let name = ["host", "name"].map(|name| member.get(name).and_then(Value::text));
+    let name = ["host", "name"].map(|name| member.get(name).and_then(BsonValue::text));
     if let Some(name) = name.into_iter().flatten().next() {
         labels.push(("member_idx", name.to_owned()));
     }
-    if let Some(state) = member.get("stateStr").and_then(Value::text) {
+    if let Some(state) = member.get("stateStr").and_then(BsonValue::text) {
         labels.push(("member_state", state.to_owned()));
     }
     labels

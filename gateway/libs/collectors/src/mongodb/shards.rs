@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::{
-    Scrape,
-    bson::{Document, Value},
+    ScrapeContext,
+    bson::{BsonDocument, BsonValue},
     client::step,
     command,
     error::MongoError,
@@ -13,16 +13,16 @@ use super::{
 /// Time window for counting changelog events.
 const CHANGES: Duration = Duration::from_secs(600);
 
-fn count_by(key: impl Into<Value>) -> Value {
-    let one = Document::default().with("$sum", 1);
-    let group = Document::default().with("_id", key).with("count", one);
+fn count_by(key: impl Into<BsonValue>) -> BsonValue {
+    let one = BsonDocument::default().with("$sum", 1);
+    let group = BsonDocument::default().with("_id", key).with("count", one);
     step("$group", group)
 }
 
 /// Writes the chunk distribution.
-pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let chunks = ("config", "chunks");
-    let all = look.server.count(chunks, Document::default()).await?;
+    let all = look.server.count(chunks, BsonDocument::default()).await?;
     let help = "Number of chunks in the cluster.";
     look.samples
         .gauge("mongos_sharding_chunks_total", help, Vec::new(), all);
@@ -35,14 +35,14 @@ pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
             .gauge(name, help, labels, found.number(&["count"]));
     }
 
-    let find = Document::default()
+    let find = BsonDocument::default()
         .with("find", "collections")
-        .with("filter", Document::default());
+        .with("filter", BsonDocument::default());
     for collection in look.server.all("config", find).await? {
         // Since version 5, chunks refer to their collection by UUID.
         let key = match (collection.get("timestamp"), collection.get("uuid")) {
-            (Some(_), Some(id)) => Document::default().with("uuid", id.clone()),
-            _ => Document::default().with("ns", collection.text(&["_id"])),
+            (Some(_), Some(id)) => BsonDocument::default().with("uuid", id.clone()),
+            _ => BsonDocument::default().with("ns", collection.text(&["_id"])),
         };
         let place = collection.text(&["_id"]);
         let (database, name) = place.split_once('.').unwrap_or((place, ""));
@@ -53,7 +53,7 @@ pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
                 ("collection", name.to_owned()),
                 ("shard", found.text(&["_id"]).to_owned()),
             ];
-            let count = Document::default().with("count", found.number(&["count"]));
+            let count = BsonDocument::default().with("count", found.number(&["count"]));
             look.samples
                 .document("shards collection chunks", &count, &labels);
         }
@@ -62,8 +62,8 @@ pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
 }
 
 /// Writes the legacy sharding metrics that the user is permitted to read.
-pub(super) async fn summary(look: &mut Scrape<'_, '_>) {
-    let is = |name: &str, value: bool| Document::default().with(name, value);
+pub(super) async fn summary(look: &mut ScrapeContext<'_, '_>) {
+    let is = |name: &str, value: bool| BsonDocument::default().with(name, value);
     let kind = |kind: &str| vec![("type", kind.to_owned())];
     for (name, help, labels, collection, filter) in [
         (
@@ -86,14 +86,14 @@ pub(super) async fn summary(look: &mut Scrape<'_, '_>) {
             Vec::new(),
             "collections",
             // Since version 5, dropped collections are not listed at all.
-            Document::default().with("dropped", Document::default().with("$ne", true)),
+            BsonDocument::default().with("dropped", BsonDocument::default().with("$ne", true)),
         ),
         (
             "shards_total",
             "Shards.",
             Vec::new(),
             "shards",
-            Document::default(),
+            BsonDocument::default(),
         ),
         (
             "shards_draining_total",
@@ -114,7 +114,7 @@ pub(super) async fn summary(look: &mut Scrape<'_, '_>) {
         look.samples
             .gauge("mongos_sharding_balancer_enabled", help, Vec::new(), is_on);
         // Upstream reports 1 while the balancer is idle, and alerts rely on that.
-        let rests = balancer.get("inBalancerRound") != Some(&Value::Bool(true));
+        let rests = balancer.get("inBalancerRound") != Some(&BsonValue::Bool(true));
         let help = "0 during a balancer round, otherwise 1.";
         let name = "mongos_sharding_chunks_is_balancer_running";
         look.samples
@@ -124,16 +124,16 @@ pub(super) async fn summary(look: &mut Scrape<'_, '_>) {
     databases(look).await;
 }
 
-async fn changes(look: &mut Scrape<'_, '_>) {
+async fn changes(look: &mut ScrapeContext<'_, '_>) {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let since = since.unwrap_or_default().saturating_sub(CHANGES);
-    let since = Value::Date(i64::try_from(since.as_millis()).unwrap_or_default());
-    let recent = Document::default().with("$gt", since);
-    let key = Document::default()
+    let since = BsonValue::Date(i64::try_from(since.as_millis()).unwrap_or_default());
+    let recent = BsonDocument::default().with("$gt", since);
+    let key = BsonDocument::default()
         .with("event", "$what")
         .with("note", "$details.note");
     let steps = vec![
-        step("$match", Document::default().with("time", recent)),
+        step("$match", BsonDocument::default().with("time", recent)),
         count_by(key),
     ];
     let found = look.server.aggregate(("config", "changelog"), steps).await;
@@ -153,15 +153,15 @@ async fn changes(look: &mut Scrape<'_, '_>) {
 }
 
 /// Writes the size of each database on each shard.
-async fn databases(look: &mut Scrape<'_, '_>) {
+async fn databases(look: &mut ScrapeContext<'_, '_>) {
     let listed = command("listDatabases").with("nameOnly", true);
     let listed = look.server.run("admin", listed).await.unwrap_or_default();
     for database in listed.documents(&["databases"]) {
         let command = command("dbStats").with("scale", 1);
         let stats = look.server.run(database.text(&["name"]), command).await;
         let stats = stats.unwrap_or_default();
-        let shards = stats.get("raw").and_then(Value::document);
-        for (shard, stats) in shards.into_iter().flat_map(Document::iter) {
+        let shards = stats.get("raw").and_then(BsonValue::document);
+        for (shard, stats) in shards.into_iter().flat_map(BsonDocument::iter) {
             let Some(stats) = stats.document() else {
                 continue;
             };

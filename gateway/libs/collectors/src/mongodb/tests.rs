@@ -13,16 +13,16 @@ use protos::prometheus::exposition::Exposition;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
 use super::{
-    Address, MongoDb, Options,
-    bson::{Document, Value},
+    ConnectionString, MongoDb, MongoDbOptions,
+    bson::{BsonDocument, BsonValue},
 };
 use crate::dial::{DialFuture, Dialer, Stream};
 
 /// Returns a mock server's response, given the command's name and document.
-type Answers = Arc<dyn Fn(&str, &Document) -> Option<Document> + Send + Sync>;
+type Answers = Arc<dyn Fn(&str, &BsonDocument) -> Option<BsonDocument> + Send + Sync>;
 
-fn empty() -> Document {
-    Document::default()
+fn empty() -> BsonDocument {
+    BsonDocument::default()
 }
 
 /// Responds to commands until the client disconnects.
@@ -32,7 +32,7 @@ async fn serve(mut stream: DuplexStream, answers: Answers) {
         let length = i32::from_le_bytes(head[..4].try_into().unwrap());
         let mut body = vec![0; usize::try_from(length).unwrap() - head.len()];
         stream.read_exact(&mut body).await.unwrap();
-        let asked = Document::decode(&body).unwrap();
+        let asked = BsonDocument::decode(&body).unwrap();
         let name = asked.iter().next().unwrap().0.to_owned();
         let answer = answers(&name, &asked).map(|answer| answer.with("ok", 1.0));
         let answer = answer.unwrap_or_else(|| {
@@ -68,8 +68,8 @@ fn dialer(servers: &[(&str, Answers)]) -> (Dialer, Arc<AtomicUsize>) {
     (dialer, made)
 }
 
-fn options() -> Options {
-    Options {
+fn options() -> MongoDbOptions {
+    MongoDbOptions {
         is_direct: false,
         has_old_names: true,
         databases: true,
@@ -95,19 +95,19 @@ async fn shown(mongo: &MongoDb) -> String {
     page.finish()
 }
 
-fn cursor(found: Vec<Value>) -> Document {
+fn cursor(found: Vec<BsonValue>) -> BsonDocument {
     let cursor = empty().with("id", 0_i64).with("ns", "x.y");
     empty().with("cursor", cursor.with("firstBatch", found))
 }
 
-fn member(name: &str, state: &str, at: i64) -> Value {
+fn member(name: &str, state: &str, at: i64) -> BsonValue {
     let member = empty().with("name", name).with("stateStr", state);
-    let member = member.with("optimeDate", Value::Date(at * 1000));
+    let member = member.with("optimeDate", BsonValue::Date(at * 1000));
     member.with("self", state == "PRIMARY").into()
 }
 
 /// A primary with one database, `shop`.
-fn primary(name: &str, asked: &Document) -> Option<Document> {
+fn primary(name: &str, asked: &BsonDocument) -> Option<BsonDocument> {
     let status = || {
         let members = vec![member("a", "PRIMARY", 100), member("b", "SECONDARY", 90)];
         empty()
@@ -135,7 +135,7 @@ fn primary(name: &str, asked: &Document) -> Option<Document> {
                 .with("mem", empty().with("resident", 80).with("bits", 64))
                 .with("storageEngine", empty().with("name", "wiredTiger"))
                 .with("wiredTiger", empty().with("cache", cache));
-            let common = empty().with("start", Value::Date(1000));
+            let common = empty().with("start", BsonValue::Date(1000));
             let common = common.with("serverStatus", status);
             // The format since version 8.
             let router = empty().with("connPoolStats", empty());
@@ -188,7 +188,7 @@ fn primary(name: &str, asked: &Document) -> Option<Document> {
         }
         // Only the oplog has entries.
         "find" if asked.text(&["find"]) == "oplog.rs" => {
-            cursor(vec![empty().with("ts", Value::Timestamp(1234)).into()])
+            cursor(vec![empty().with("ts", BsonValue::Timestamp(1234)).into()])
         }
         "find" => cursor(Vec::new()),
         _ => return None,
@@ -197,12 +197,12 @@ fn primary(name: &str, asked: &Document) -> Option<Document> {
 
 #[tokio::test]
 async fn primary_metrics_match_mongodb_exporter() {
-    let secondary = |name: &str, _: &Document| {
+    let secondary = |name: &str, _: &BsonDocument| {
         let hello = empty().with("ismaster", false).with("primary", "a:1");
         (name == "isMaster").then_some(hello)
     };
     let (dialer, made) = dialer(&[("b:1", Arc::new(secondary)), ("a:1", Arc::new(primary))]);
-    let address = Address::parse("mongodb://gone:1,b:1/").unwrap();
+    let address = ConnectionString::parse("mongodb://gone:1,b:1/").unwrap();
     let mongo = MongoDb::new(address, dialer, options());
     let own = format!("cl_id=\"{}\",cl_role=\"\"", "ab".repeat(12));
     let set = "rs_nm=\"rs0\",rs_state=\"1\"";
@@ -254,13 +254,13 @@ async fn primary_metrics_match_mongodb_exporter() {
 
 #[tokio::test]
 async fn falls_back_to_server_status() {
-    let answers = |name: &str, _: &Document| match name {
+    let answers = |name: &str, _: &BsonDocument| match name {
         "isMaster" => Some(empty().with("ismaster", true)),
         "serverStatus" => Some(empty().with("uptime", 3)),
         _ => None,
     };
     let (dialer, _) = dialer(&[("a:27017", Arc::new(answers))]);
-    let address = Address::parse("mongodb://a").unwrap();
+    let address = ConnectionString::parse("mongodb://a").unwrap();
     let text = shown(&MongoDb::new(address, dialer, options())).await;
     let line = "\nmongodb_ss_uptime{cl_id=\"\",cl_role=\"\"} 3\n";
     assert!(text.contains(line), "{text}");
@@ -269,10 +269,10 @@ async fn falls_back_to_server_status() {
 #[tokio::test]
 async fn unreachable_server_or_failed_login_is_down() {
     let answers =
-        |name: &str, _: &Document| (name == "isMaster").then(|| empty().with("ismaster", true));
+        |name: &str, _: &BsonDocument| (name == "isMaster").then(|| empty().with("ismaster", true));
     let (dialer, _) = dialer(&[("a:27017", Arc::new(answers))]);
     for place in ["mongodb://b", "mongodb://me:secret@a"] {
-        let address = Address::parse(place).unwrap();
+        let address = ConnectionString::parse(place).unwrap();
         let text = shown(&MongoDb::new(address, dialer.clone(), options())).await;
         let line = "\nmongodb_up{cluster_role=\"\"} 0\n";
         assert!(text.contains(line), "{text}");

@@ -5,7 +5,7 @@ use std::fmt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{
-    bson::{Document, Value},
+    bson::{BsonDocument, BsonValue},
     error::MongoError,
 };
 use crate::dial::Stream;
@@ -20,18 +20,18 @@ const MESSAGE: i32 = 2013;
 const HEAD: usize = 21;
 
 /// A connection to a server.
-pub(super) struct Connection {
+pub(super) struct MongoConnection {
     stream: Stream,
     sent: i32,
 }
 
-impl fmt::Debug for Connection {
+impl fmt::Debug for MongoConnection {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Connection")
     }
 }
 
-impl Connection {
+impl MongoConnection {
     pub(super) fn new(stream: Stream) -> Self {
         Self { stream, sent: 0 }
     }
@@ -48,10 +48,10 @@ impl Connection {
     pub(super) async fn run(
         &mut self,
         database: &str,
-        command: Document,
-    ) -> Result<Document, MongoError> {
+        command: BsonDocument,
+    ) -> Result<BsonDocument, MongoError> {
         // Secondaries reject reads without a read preference.
-        let preference = Document::default().with("mode", "primaryPreferred");
+        let preference = BsonDocument::default().with("mode", "primaryPreferred");
         let command = command
             .with("$db", database)
             .with("$readPreference", preference);
@@ -83,7 +83,7 @@ impl Connection {
         }
         let mut body = vec![0; length - HEAD];
         self.stream.read_exact(&mut body).await?;
-        let answer = Document::decode(&body)?;
+        let answer = BsonDocument::decode(&body)?;
         match answer.number(&["ok"]) {
             1.0 => Ok(answer),
             _ => Err(MongoError::Command {
@@ -96,12 +96,12 @@ impl Connection {
     /// Runs a cursor command and returns all of its documents.
     ///
     /// # Errors
-    /// As [`Connection::run`].
+    /// As [`MongoConnection::run`].
     pub(super) async fn all(
         &mut self,
         database: &str,
-        command: Document,
-    ) -> Result<Vec<Document>, MongoError> {
+        command: BsonDocument,
+    ) -> Result<Vec<BsonDocument>, MongoError> {
         let mut answer = self.run(database, command).await?;
         let mut all = Vec::new();
         loop {
@@ -109,7 +109,7 @@ impl Connection {
                 all.extend(answer.documents(&["cursor", batch]).cloned());
             }
             let cursor = match answer.at(&["cursor", "id"]) {
-                Some(Value::Long(id)) if *id != 0 => *id,
+                Some(BsonValue::Long(id)) if *id != 0 => *id,
                 _ => return Ok(all),
             };
             // `database.collection`, where the collection name may contain dots.
@@ -117,7 +117,7 @@ impl Connection {
             let collection = place
                 .split_once('.')
                 .map_or("", |(_, collection)| collection);
-            let more = Document::default()
+            let more = BsonDocument::default()
                 .with("getMore", cursor)
                 .with("collection", collection);
             answer = self.run(database, more).await?;

@@ -10,14 +10,14 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use super::{
-    packets::{self, Kind, Wrapped},
-    source::{Encryption, Source},
-    tokens::Answer,
+    packets::{self, PacketKind, TdsTlsStream},
+    source::{DataSource, EncryptionMode},
+    tokens::TdsResponse,
 };
 use crate::{
     BoxError,
     dial::{DialError, Dialer, LIMIT, Stream},
-    sql::{self, ConnectError, PING, Query, QueryError, Rows},
+    sql::{self, ConnectError, PING, QueryError, ResultSet, SqlQuery},
 };
 
 /// The port of the SQL Server Browser, which resolves instance names to ports.
@@ -70,44 +70,48 @@ enum TdsError {
 
 /// Connection settings.
 #[derive(Clone)]
-pub(super) struct Login {
-    pub(super) source: Source,
+pub(super) struct LoginSettings {
+    pub(super) source: DataSource,
     pub(super) dialer: Dialer,
     pub(super) tls: Option<Arc<ClientConfig>>,
     /// Maximum connection lifetime, or 0 for unlimited.
     pub(super) lifetime: Duration,
 }
 
-impl std::fmt::Debug for Login {
+impl std::fmt::Debug for LoginSettings {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.source.fmt(formatter)
     }
 }
 
-pub(super) struct Connection {
+pub(super) struct TdsConnection {
     stream: Stream,
     /// When the connection's lifetime ends.
     end: Option<Instant>,
 }
 
-impl sql::Connection for Connection {
-    type Source = Login;
+impl sql::SqlConnection for TdsConnection {
+    type Source = LoginSettings;
 
-    async fn open(login: &Login, deadline: Instant) -> Result<Self, ConnectError> {
+    async fn open(login: &LoginSettings, deadline: Instant) -> Result<Self, ConnectError> {
         let opened = timeout_at(deadline, Self::log_in(login)).await;
         opened
             .map_err(|_| ConnectError::LoginTimeout)?
             .map_err(ConnectError::failed)
     }
 
-    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
+    async fn query(
+        &mut self,
+        query: &SqlQuery,
+        deadline: Instant,
+    ) -> Result<ResultSet, QueryError> {
         let is_old = self.end.is_some_and(|end| end <= Instant::now());
         if query.sql == PING && is_old {
             return Err(QueryError::Connection(
                 "the connection exceeded its maximum lifetime".to_owned(),
             ));
         }
-        let answer = timeout_at(deadline, self.ask(&query.sql)).await;
+        let answer = timeout_at(deadline, self.execute(&query.sql)).await;
         let answer = answer.map_err(|_| QueryError::Timeout)?;
         let answer = answer.map_err(|error| QueryError::Connection(error.to_string()))?;
         answer
@@ -116,8 +120,8 @@ impl sql::Connection for Connection {
     }
 }
 
-impl Connection {
-    async fn log_in(login: &Login) -> Result<Self, TdsError> {
+impl TdsConnection {
+    async fn log_in(login: &LoginSettings) -> Result<Self, TdsError> {
         let source = &login.source;
         let mut place = (source.host.clone(), port(source).await?);
         for _ in 0..REDIRECTS_MAX {
@@ -140,13 +144,13 @@ impl Connection {
         Err(TdsError::TooManyRedirects)
     }
 
-    async fn ask(&mut self, sql: &str) -> Result<Answer, TdsError> {
+    async fn execute(&mut self, sql: &str) -> Result<TdsResponse, TdsError> {
         // The header of a batch outside a transaction.
         let mut batch = Vec::from([22, 0, 0, 0, 18, 0, 0, 0, 2, 0]);
         batch.extend([0; 8]);
         batch.extend([1, 0, 0, 0]);
         batch.extend(wide(sql));
-        exchange(&mut self.stream, Kind::Batch, &batch).await
+        exchange(&mut self.stream, PacketKind::Batch, &batch).await
     }
 }
 
@@ -155,14 +159,18 @@ fn wide(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-async fn exchange(stream: &mut Stream, kind: Kind, message: &[u8]) -> Result<Answer, TdsError> {
+async fn exchange(
+    stream: &mut Stream,
+    kind: PacketKind,
+    message: &[u8],
+) -> Result<TdsResponse, TdsError> {
     packets::send(stream, kind, message).await?;
     let answer = packets::receive(stream).await?;
-    Answer::read(&answer).ok_or(TdsError::Decode)
+    TdsResponse::read(&answer).ok_or(TdsError::Decode)
 }
 
 /// Returns the configured port, or resolves the instance name to one.
-async fn port(source: &Source) -> Result<u16, TdsError> {
+async fn port(source: &DataSource) -> Result<u16, TdsError> {
     match source.port {
         Some(port) => Ok(port),
         None => ask_browser((&source.host, BROWSER), &source.instance).await,
@@ -195,45 +203,50 @@ async fn ask_browser(place: (&str, u16), instance: &str) -> Result<u16, TdsError
 }
 
 /// Negotiates encryption and logs in.
-async fn greet(login: &Login, host: &str, stream: Stream) -> Result<(Stream, Answer), TdsError> {
+async fn greet(
+    login: &LoginSettings,
+    host: &str,
+    stream: Stream,
+) -> Result<(Stream, TdsResponse), TdsError> {
     let source = &login.source;
     let mut stream = match source.encryption {
-        Encryption::Strict => encrypted(login, host, stream).await?,
+        EncryptionMode::Strict => encrypted(login, host, stream).await?,
         _ => stream,
     };
     let wanted = match source.encryption {
-        Encryption::Never | Encryption::Strict => NOT_ENCRYPTED,
-        Encryption::Preferred | Encryption::Required => ENCRYPTED,
+        EncryptionMode::Never | EncryptionMode::Strict => NOT_ENCRYPTED,
+        EncryptionMode::Preferred | EncryptionMode::Required => ENCRYPTED,
     };
 
     // Two options, each with an offset and a length: the version, which is ignored, and encryption.
     let greeting = [
         0, 0, 11, 0, 6, 1, 0, 17, 0, 1, 0xff, 16, 0, 0, 0, 0, 0, wanted,
     ];
-    packets::send(&mut stream, Kind::Greeting, &greeting).await?;
+    packets::send(&mut stream, PacketKind::Greeting, &greeting).await?;
     let answer = packets::receive(&mut stream).await?;
     let can = encryption(&answer).ok_or(TdsError::PreLogin)?;
     match (source.encryption, can) {
-        (Encryption::Strict, _) | (Encryption::Never | Encryption::Preferred, NOT_ENCRYPTED) => {}
-        (Encryption::Never, _) => {
+        (EncryptionMode::Strict, _)
+        | (EncryptionMode::Never | EncryptionMode::Preferred, NOT_ENCRYPTED) => {}
+        (EncryptionMode::Never, _) => {
             return Err(TdsError::EncryptionRequired);
         }
-        (Encryption::Required, NOT_ENCRYPTED) => {
+        (EncryptionMode::Required, NOT_ENCRYPTED) => {
             return Err(TdsError::EncryptionUnsupported);
         }
         _ => {
-            let mut wrapped = connect(login, host, Wrapped::new(stream)).await?;
+            let mut wrapped = connect(login, host, TdsTlsStream::new(stream)).await?;
             wrapped.get_mut().0.open();
             stream = Box::new(wrapped);
         }
     }
-    let answer = exchange(&mut stream, Kind::Login, &form(source, host)).await?;
+    let answer = exchange(&mut stream, PacketKind::Login, &form(source, host)).await?;
     match (answer.error, answer.is_logged_in) {
         (Some(message), _) => Err(TdsError::Rejected(message)),
         (None, false) => Err(TdsError::NotAcknowledged),
         (None, true) => Ok((
             stream,
-            Answer {
+            TdsResponse {
                 error: None,
                 ..answer
             },
@@ -251,12 +264,12 @@ fn encryption(greeting: &[u8]) -> Option<u8> {
     greeting.get(usize::from(place?)).copied()
 }
 
-async fn encrypted(login: &Login, host: &str, stream: Stream) -> Result<Stream, TdsError> {
+async fn encrypted(login: &LoginSettings, host: &str, stream: Stream) -> Result<Stream, TdsError> {
     Ok(Box::new(connect(login, host, stream).await?))
 }
 
 async fn connect<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
-    login: &Login,
+    login: &LoginSettings,
     host: &str,
     stream: S,
 ) -> Result<tokio_rustls::client::TlsStream<S>, TdsError> {
@@ -273,7 +286,7 @@ async fn connect<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
 }
 
 /// Builds the LOGIN7 message.
-fn form(source: &Source, host: &str) -> Vec<u8> {
+fn form(source: &DataSource, host: &str) -> Vec<u8> {
     /// The size of the fixed part before the strings.
     const HEAD: u16 = 94;
     // The protocol obfuscates the password; this is not encryption.

@@ -13,8 +13,8 @@ mod tests;
 mod tokens;
 mod values;
 
-pub use queries::{Queries, QueriesError};
-pub use source::{Encryption, Source, SourceError};
+pub use queries::{QueriesError, QuerySet};
+pub use source::{DataSource, EncryptionMode, SourceError};
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,10 +24,10 @@ use tokio::time::Instant;
 
 use crate::{
     dial::Dialer,
-    page::Page,
-    sql::{ConnectError, LogOnce, PlannedQuery, QueryResult, Server},
+    page::ExpositionWriter,
+    sql::{ConnectError, DatabaseServer, LogOnce, PlannedQuery, QueryResult},
 };
-use connection::{Connection, Login};
+use connection::{LoginSettings, TdsConnection};
 
 /// A scrape failed because the server is unreachable or rejected the login.
 #[derive(Debug, thiserror::Error)]
@@ -38,9 +38,9 @@ pub struct ScrapeError {
 }
 
 /// Options of the SQL Server collector.
-pub struct Options {
+pub struct SqlServerOptions {
     /// The server's address and credentials.
-    pub source: Source,
+    pub source: DataSource,
     /// Opens connections.
     pub dialer: Dialer,
     /// TLS settings, unless encryption is disabled.
@@ -51,7 +51,7 @@ pub struct Options {
     /// omitted.
     pub name: String,
     /// The queries to run.
-    pub queries: Queries,
+    pub queries: QuerySet,
     /// Timeout for a whole collection.
     pub limit: Duration,
 }
@@ -59,24 +59,24 @@ pub struct Options {
 /// The SQL Server collector.
 #[derive(Debug)]
 pub struct SqlServer {
-    server: Server<Connection>,
+    server: DatabaseServer<TdsConnection>,
     name: String,
-    queries: Queries,
+    queries: QuerySet,
     limit: Duration,
     said: LogOnce,
 }
 
 impl SqlServer {
     /// Creates the collector.
-    pub fn new(options: Options) -> Self {
-        let login = Login {
+    pub fn new(options: SqlServerOptions) -> Self {
+        let login = LoginSettings {
             source: options.source,
             dialer: options.dialer,
             tls: options.tls,
             lifetime: options.lifetime,
         };
         Self {
-            server: Server::new(login),
+            server: DatabaseServer::new(login),
             name: options.name,
             queries: options.queries,
             limit: options.limit,
@@ -90,7 +90,7 @@ impl SqlServer {
     /// Fails if connecting or logging in fails.
     pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), ScrapeError> {
         let begun = Instant::now();
-        let plan = |_: &Connection| {
+        let plan = |_: &TdsConnection| {
             let queries = self.queries.0.iter().enumerate();
             let planned_queries = queries.map(|(part, query)| PlannedQuery {
                 part,
@@ -103,7 +103,7 @@ impl SqlServer {
         if !self.name.is_empty() {
             let labels = [("target", &*self.name)];
             let is_up = f64::from(u8::from(looked.is_ok()));
-            let mut page = Page::new(exposition);
+            let mut page = ExpositionWriter::new(exposition);
             page.gauge("up", "Whether the login succeeded.", &labels, is_up);
             let (name, help) = (
                 "scrape_duration_seconds",

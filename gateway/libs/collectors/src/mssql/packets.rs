@@ -23,13 +23,13 @@ const LAST: u8 = 1;
 
 /// The message type.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Kind {
+pub(super) enum PacketKind {
     Batch = 0x01,
     Login = 0x10,
     Greeting = 0x12,
 }
 
-fn head(kind: Kind, length: usize, is_last: bool, number: usize) -> [u8; HEAD] {
+fn head(kind: PacketKind, length: usize, is_last: bool, number: usize) -> [u8; HEAD] {
     let [high, low] = u16::try_from(HEAD + length)
         .unwrap_or(u16::MAX)
         .to_be_bytes();
@@ -42,7 +42,7 @@ fn head(kind: Kind, length: usize, is_last: bool, number: usize) -> [u8; HEAD] {
 ///
 /// # Errors
 /// If the connection fails.
-pub(super) async fn send(stream: &mut Stream, kind: Kind, message: &[u8]) -> io::Result<()> {
+pub(super) async fn send(stream: &mut Stream, kind: PacketKind, message: &[u8]) -> io::Result<()> {
     let parts: Vec<&[u8]> = message.chunks(PACKET - HEAD).collect();
     let mut text = Vec::with_capacity(message.len() + parts.len() * HEAD);
     for (index, part) in parts.iter().enumerate() {
@@ -80,7 +80,7 @@ pub(super) async fn receive(stream: &mut Stream) -> io::Result<Vec<u8>> {
 }
 
 /// A stream that wraps the TLS handshake in TDS packets and passes data through afterwards.
-pub(super) struct Wrapped {
+pub(super) struct TdsTlsStream {
     inner: Stream,
     is_open: bool,
     /// The packet being sent.
@@ -91,7 +91,7 @@ pub(super) struct Wrapped {
     left: usize,
 }
 
-impl Wrapped {
+impl TdsTlsStream {
     pub(super) fn new(inner: Stream) -> Self {
         Self {
             inner,
@@ -120,7 +120,7 @@ impl Wrapped {
     }
 }
 
-impl AsyncRead for Wrapped {
+impl AsyncRead for TdsTlsStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -154,7 +154,7 @@ impl AsyncRead for Wrapped {
     }
 }
 
-impl AsyncWrite for Wrapped {
+impl AsyncWrite for TdsTlsStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -177,7 +177,7 @@ impl AsyncWrite for Wrapped {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.sent == 0 && !self.out.is_empty() {
-            let head = head(Kind::Greeting, self.out.len() - HEAD, true, 1);
+            let head = head(PacketKind::Greeting, self.out.len() - HEAD, true, 1);
             self.out[..HEAD].copy_from_slice(&head);
         }
         while self.sent < self.out.len() {

@@ -6,7 +6,7 @@ use protos::prometheus::{MetricKind, exposition::Exposition};
 use serde::Deserialize;
 use syntax::parse_duration;
 
-use crate::sql::{Query, Rows, number};
+use crate::sql::{ResultSet, SqlQuery, number};
 
 /// The default queries.
 const STANDARD: &str = include_str!("standard.yml");
@@ -34,32 +34,32 @@ pub enum QueriesError {
 
 /// Queries, each with its metrics.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Queries(pub(super) Vec<Named>);
+pub struct QuerySet(pub(super) Vec<NamedQuery>);
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Named {
+pub(super) struct NamedQuery {
     pub(super) name: String,
     sql: String,
     interval: Duration,
-    metrics: Vec<Metric>,
+    metrics: Vec<MetricConfig>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Collector {
+struct CollectorConfig {
     #[serde(default, rename = "collector_name")]
     _name: String,
     #[serde(default)]
     min_interval: Option<String>,
     #[serde(default)]
-    metrics: Vec<Metric>,
+    metrics: Vec<MetricConfig>,
     #[serde(default)]
-    queries: Vec<Text>,
+    queries: Vec<QueryConfig>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Text {
+struct QueryConfig {
     query_name: String,
     query: String,
     /// Accepted for compatibility: queries are never prepared.
@@ -69,7 +69,7 @@ struct Text {
 
 #[derive(Clone, Debug, Deserialize, PartialEq)]
 #[serde(deny_unknown_fields)]
-struct Metric {
+struct MetricConfig {
     #[serde(rename = "metric_name")]
     name: String,
     #[serde(rename = "type")]
@@ -95,20 +95,20 @@ struct Metric {
     timestamp_value: String,
 }
 
-impl Default for Queries {
+impl Default for QuerySet {
     fn default() -> Self {
         // A test checks that this parses.
         Self::parse(STANDARD).unwrap_or(Self(Vec::new()))
     }
 }
 
-impl Queries {
+impl QuerySet {
     /// Parses a `query_config`.
     ///
     /// # Errors
     /// Returns a message that continues after the argument's name.
     pub fn parse(text: &str) -> Result<Self, QueriesError> {
-        let collector: Collector = serde_saphyr::from_str(text).map_err(|error| {
+        let collector: CollectorConfig = serde_saphyr::from_str(text).map_err(|error| {
             // Omit the snippet, because the text may be a secret.
             QueriesError::Yaml(Box::new(error))
         })?;
@@ -119,7 +119,7 @@ impl Queries {
             None | Some("") => Duration::ZERO,
             Some(text) => parse_duration(text).map_err(QueriesError::MinInterval)?,
         };
-        let mut found: Vec<Named> = Vec::new();
+        let mut found: Vec<NamedQuery> = Vec::new();
         for metric in collector.metrics {
             metric.check().map_err(|why| QueriesError::Metric {
                 name: metric.name.clone(),
@@ -142,7 +142,7 @@ impl Queries {
             };
             match found.iter_mut().find(|query| query.sql == *sql) {
                 Some(query) => query.metrics.push(metric),
-                None => found.push(Named {
+                None => found.push(NamedQuery {
                     name: name.clone(),
                     sql: sql.clone(),
                     interval,
@@ -154,9 +154,9 @@ impl Queries {
     }
 }
 
-impl Named {
-    pub(super) fn query(&self) -> Query {
-        Query {
+impl NamedQuery {
+    pub(super) fn query(&self) -> SqlQuery {
+        SqlQuery {
             sql: self.sql.clone(),
             is_foreign: true,
             cache: self.interval,
@@ -170,7 +170,7 @@ impl Named {
     /// Fails if a column is missing.
     pub(super) fn write(
         &self,
-        rows: &Rows,
+        rows: &ResultSet,
         page: &mut Exposition,
     ) -> Result<(), MissingColumnError> {
         for metric in &self.metrics {
@@ -189,7 +189,7 @@ impl Named {
     }
 }
 
-impl Metric {
+impl MetricConfig {
     fn check(&self) -> Result<(), &'static str> {
         let is_known = ["counter", "gauge"].contains(&&*self.kind.to_lowercase());
         match () {
@@ -210,7 +210,7 @@ impl Metric {
         }
     }
 
-    fn write(&self, rows: &Rows, row: &[Option<String>], page: &mut Exposition) {
+    fn write(&self, rows: &ResultSet, row: &[Option<String>], page: &mut Exposition) {
         let value = |column: &str| rows.value(row, column);
         let kind = if self.kind.eq_ignore_ascii_case("counter") {
             MetricKind::Counter
@@ -293,7 +293,7 @@ mssql_virtual_memory_bytes gauge";
 
     #[test]
     fn default_queries_cover_alloy_metrics() {
-        let queries = Queries::parse(STANDARD).unwrap();
+        let queries = QuerySet::parse(STANDARD).unwrap();
         let metrics = queries.0.iter().flat_map(|query| &query.metrics);
         let mut found: Vec<String> = metrics
             .map(|metric| {
@@ -320,8 +320,8 @@ metrics:
   - {metric_name: c, type: gauge, help: C, values: [r], timestamp_value: at, query_ref: q}
 queries: [{query_name: q, query: SELECT 1}]
 ";
-        let queries = Queries::parse(text).unwrap();
-        let rows = Rows::of(
+        let queries = QuerySet::parse(text).unwrap();
+        let rows = ResultSet::of(
             &["db", "r", "w", "at"],
             &[&["m", "1", "-", "2026-01-02T03:04:05.5"]],
         );
@@ -335,7 +335,7 @@ queries: [{query_name: q, query: SELECT 1}]
         ] {
             assert!(text.contains(line), "{line} is missing in {text}");
         }
-        let why = queries.0[0].write(&Rows::of(&["db"], &[]), &mut Exposition::new());
+        let why = queries.0[0].write(&ResultSet::of(&["db"], &[]), &mut Exposition::new());
         assert!(why.unwrap_err().to_string().contains("column r"));
     }
 
@@ -343,7 +343,7 @@ queries: [{query_name: q, query: SELECT 1}]
     fn rejects_invalid_metric_definitions() {
         let metric = |rest: &str| {
             let text = format!("metrics: [{{metric_name: a, help: A, {rest}}}]");
-            Queries::parse(&text).unwrap_err().to_string()
+            QuerySet::parse(&text).unwrap_err().to_string()
         };
         for (rest, why) in [
             ("type: histogram, values: [a], query: x", "type"),
@@ -358,6 +358,6 @@ queries: [{query_name: q, query: SELECT 1}]
         ] {
             assert!(metric(rest).contains(why), "{}", metric(rest));
         }
-        assert!(Queries::parse("collector_name: a").is_err());
+        assert!(QuerySet::parse("collector_name: a").is_err());
     }
 }

@@ -41,7 +41,7 @@ pub enum SourceError {
 
 /// A server's address and credentials.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Source {
+pub struct DataSource {
     pub(super) host: String,
     /// `None` if the port must be looked up by instance name.
     pub(super) port: Option<u16>,
@@ -52,7 +52,7 @@ pub struct Source {
     pub(super) application: String,
     pub(super) is_read_only: bool,
     /// The encryption mode.
-    pub encryption: Encryption,
+    pub encryption: EncryptionMode,
     /// Whether to skip verification of the server certificate.
     pub trusts_all: bool,
     /// Path to the CA certificates to verify the server with.
@@ -63,7 +63,7 @@ pub struct Source {
 
 /// The encryption mode of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encryption {
+pub enum EncryptionMode {
     /// Never use TLS.
     Never,
     /// Use TLS if the server supports it.
@@ -74,7 +74,7 @@ pub enum Encryption {
     Strict,
 }
 
-impl Source {
+impl DataSource {
     /// Parses a connection string.
     ///
     /// # Errors
@@ -103,7 +103,7 @@ impl Source {
             password: Secret::new(decoded(password)),
             application: "corten".to_owned(),
             is_read_only: false,
-            encryption: Encryption::Preferred,
+            encryption: EncryptionMode::Preferred,
             trusts_all: true,
             certificate_file: String::new(),
             server_name: String::new(),
@@ -144,15 +144,15 @@ impl Source {
             "applicationintent" => self.is_read_only = value.eq_ignore_ascii_case("readonly"),
             "encrypt" => {
                 self.encryption = match &*value.to_lowercase() {
-                    "disable" => Encryption::Never,
-                    "false" | "0" | "f" | "optional" | "no" => Encryption::Preferred,
-                    "true" | "1" | "t" | "mandatory" | "yes" => Encryption::Required,
-                    "strict" => Encryption::Strict,
+                    "disable" => EncryptionMode::Never,
+                    "false" | "0" | "f" | "optional" | "no" => EncryptionMode::Preferred,
+                    "true" | "1" | "t" | "mandatory" | "yes" => EncryptionMode::Required,
+                    "strict" => EncryptionMode::Strict,
                     _ => {
                         return Err(SourceError::Encrypt);
                     }
                 };
-                self.trusts_all &= self.encryption == Encryption::Preferred;
+                self.trusts_all &= self.encryption == EncryptionMode::Preferred;
             }
             "trustservercertificate" => {
                 self.trusts_all = matches!(&*value.to_lowercase(), "true" | "1" | "t");
@@ -171,7 +171,7 @@ impl Source {
     }
 }
 
-impl fmt::Debug for Source {
+impl fmt::Debug for DataSource {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "SQL Server at {}", self.host)?;
         match (&*self.instance, self.port) {
@@ -188,20 +188,20 @@ mod tests {
     #[test]
     fn parses_connection_strings_like_go_driver() {
         let text = "sqlserver://me:p%40ss%2F@db:1500?database=shop&encrypt=true&App+Name=x";
-        let source = Source::parse(text).unwrap();
+        let source = DataSource::parse(text).unwrap();
         assert_eq!((&*source.host, source.port), ("db", Some(1500)));
         assert_eq!((&*source.user, source.password.expose()), ("me", "p@ss/"));
         assert_eq!((&*source.database, &*source.application), ("shop", "x"));
         assert_eq!(
             (source.encryption, source.trusts_all),
-            (Encryption::Required, false)
+            (EncryptionMode::Required, false)
         );
-        assert_eq!(Source::place(text), "db:1500");
+        assert_eq!(DataSource::place(text), "db:1500");
         assert_eq!(format!("{source:?}"), "SQL Server at db:1500");
 
-        let source = Source::parse("sqlserver://me@db").unwrap();
+        let source = DataSource::parse("sqlserver://me@db").unwrap();
         assert_eq!((source.port, source.trusts_all), (Some(1433), true));
-        let source = Source::parse("sqlserver://me@db/SECOND?encrypt=disable").unwrap();
+        let source = DataSource::parse("sqlserver://me@db/SECOND?encrypt=disable").unwrap();
         assert_eq!((source.port, &*source.instance), (None, "SECOND"));
         for wrong in [
             "server=db",
@@ -209,7 +209,7 @@ mod tests {
             "sqlserver://a:b",
             "sqlserver://a?authenticator=ntlm",
         ] {
-            assert!(Source::parse(wrong).is_err(), "{wrong}");
+            assert!(DataSource::parse(wrong).is_err(), "{wrong}");
         }
     }
 }

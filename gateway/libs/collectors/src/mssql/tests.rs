@@ -11,7 +11,7 @@ use rustls::{
 use tokio::io::{AsyncWriteExt, duplex};
 use tokio_rustls::TlsAcceptor;
 
-use super::{packets::Wrapped, *};
+use super::{packets::TdsTlsStream, *};
 use crate::dial::{DialFuture, Stream};
 
 /// Sends a message as one packet.
@@ -55,7 +55,7 @@ async fn serve(mut stream: Stream, tls: Option<TlsAcceptor>) {
     assert_eq!(greeted.len(), 18);
     reply(&mut stream, &[1, 0, 6, 0, 1, 0xff, can]).await;
     if let Some(tls) = tls {
-        let mut encrypted = tls.accept(Wrapped::new(stream)).await.unwrap();
+        let mut encrypted = tls.accept(TdsTlsStream::new(stream)).await.unwrap();
         encrypted.get_mut().0.open();
         stream = Box::new(encrypted);
     }
@@ -105,13 +105,13 @@ fn server(user: &str, is_encrypted: bool, parameters: &str) -> SqlServer {
     let text = "metrics:
 - {metric_name: a, type: gauge, help: A, values: [n], query: SELECT 7}
 - {metric_name: b, type: gauge, help: B, values: [n], query: SELECT b FROM nothing}";
-    SqlServer::new(Options {
-        source: Source::parse(&format!("sqlserver://{user}:secret@db{parameters}")).unwrap(),
+    SqlServer::new(SqlServerOptions {
+        source: DataSource::parse(&format!("sqlserver://{user}:secret@db{parameters}")).unwrap(),
         dialer,
         tls: Some(Arc::new(client)),
         lifetime: Duration::ZERO,
         name: "first".to_owned(),
-        queries: Queries::parse(text).unwrap(),
+        queries: QuerySet::parse(text).unwrap(),
         limit: Duration::from_secs(5),
     })
 }

@@ -1,13 +1,13 @@
 //! Parses the TDS token stream: rows, errors and redirects.
 
 use super::values::{ColumnType, utf16};
-use crate::sql::Rows;
+use crate::sql::ResultSet;
 
 /// A parsed response.
 #[derive(Debug, Default)]
-pub(super) struct Answer {
+pub(super) struct TdsResponse {
     /// The first result set.
-    pub(super) rows: Rows,
+    pub(super) rows: ResultSet,
     /// The first error message.
     pub(super) error: Option<String>,
     pub(super) is_logged_in: bool,
@@ -15,7 +15,7 @@ pub(super) struct Answer {
     pub(super) elsewhere: Option<(String, u16)>,
 }
 
-impl Answer {
+impl TdsResponse {
     /// Parses a response, or returns `None` if it is malformed.
     pub(super) fn read(message: &[u8]) -> Option<Self> {
         let mut answer = Self::default();
@@ -173,8 +173,8 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_input_does_not_panic(text: Vec<u8>) {
-            let _ = Answer::read(&text);
-            let _ = Answer::read(&[&[0x81, 1, 0, 0, 0, 0, 0, 0, 0][..], &text].concat());
+            let _ = TdsResponse::read(&text);
+            let _ = TdsResponse::read(&[&[0x81, 1, 0, 0, 0, 0, 0, 0, 0][..], &text].concat());
         }
     }
 }

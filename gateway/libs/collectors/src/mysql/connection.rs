@@ -3,8 +3,8 @@
 use mysql_async::{Conn, DriverError, Error, Row, ServerError, Value, prelude::Queryable};
 use tokio::time::{Instant, timeout_at};
 
-use super::source::{Encryption, Source};
-use crate::sql::{self, ConnectError, Query, QueryError, Rows, Version};
+use super::source::{DataSource, EncryptionMode};
+use crate::sql::{self, ConnectError, QueryError, ResultSet, SqlQuery, Version};
 
 /// Added to MariaDB's major version, because its versions are unrelated to MySQL's.
 pub(crate) const MARIADB: u32 = 100;
@@ -14,8 +14,8 @@ const ABSENT: [u16; 3] = [1109, 1193, 1381];
 
 /// Settings applied to every connection.
 #[derive(Clone, Debug)]
-pub(crate) struct Login {
-    pub source: Source,
+pub(crate) struct LoginSettings {
+    pub source: DataSource,
     /// Timeout for metadata locks, in seconds.
     pub lock_wait_timeout: Option<i64>,
     /// Whether to keep the exporter's queries out of the slow query log.
@@ -24,22 +24,26 @@ pub(crate) struct Login {
     pub statement_seconds: u32,
 }
 
-pub(crate) struct Connection {
+pub(crate) struct MysqlConnection {
     connection: Conn,
     pub version: Version,
 }
 
-impl sql::Connection for Connection {
-    type Source = Login;
+impl sql::SqlConnection for MysqlConnection {
+    type Source = LoginSettings;
 
-    async fn open(login: &Login, deadline: Instant) -> Result<Self, ConnectError> {
+    async fn open(login: &LoginSettings, deadline: Instant) -> Result<Self, ConnectError> {
         let opened = timeout_at(deadline, Self::log_in(login)).await;
         opened
             .map_err(|_| ConnectError::Timeout)?
             .map_err(ConnectError::failed)
     }
 
-    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
+    async fn query(
+        &mut self,
+        query: &SqlQuery,
+        deadline: Instant,
+    ) -> Result<ResultSet, QueryError> {
         let Ok(result) = timeout_at(deadline, rows(&mut self.connection, &query.sql)).await else {
             return Err(QueryError::Timeout);
         };
@@ -51,12 +55,13 @@ impl sql::Connection for Connection {
     }
 }
 
-impl Connection {
-    async fn log_in(login: &Login) -> Result<Self, LoginError> {
+impl MysqlConnection {
+    async fn log_in(login: &LoginSettings) -> Result<Self, LoginError> {
         let encryption = login.source.encryption;
-        let mut connection = Conn::new(login.source.options(encryption != Encryption::Never)).await;
+        let mut connection =
+            Conn::new(login.source.options(encryption != EncryptionMode::Never)).await;
         if let Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) = connection
-            && encryption == Encryption::Preferred
+            && encryption == EncryptionMode::Preferred
         {
             connection = Conn::new(login.source.options(false)).await;
         }
@@ -92,7 +97,7 @@ impl Connection {
     }
 }
 
-fn settings(login: &Login, version: Version) -> Vec<String> {
+fn settings(login: &LoginSettings, version: Version) -> Vec<String> {
     let mut settings = vec![if version[0] >= MARIADB {
         format!("max_statement_time = {}", login.statement_seconds)
     } else {
@@ -109,7 +114,7 @@ fn settings(login: &Login, version: Version) -> Vec<String> {
     settings
 }
 
-async fn rows(connection: &mut Conn, sql: &str) -> Result<Rows, Error> {
+async fn rows(connection: &mut Conn, sql: &str) -> Result<ResultSet, Error> {
     let mut result = connection.query_iter(sql).await?;
     let columns = result.columns().unwrap_or_default();
     let columns = columns
@@ -123,7 +128,7 @@ async fn rows(connection: &mut Conn, sql: &str) -> Result<Rows, Error> {
         Value::Bytes(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
         other => Some(other.as_sql(true).trim_matches('\'').to_owned()),
     };
-    Ok(Rows {
+    Ok(ResultSet {
         columns,
         rows: rows
             .into_iter()

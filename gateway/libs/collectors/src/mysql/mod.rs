@@ -20,15 +20,18 @@ use std::{
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
-pub(crate) use self::connection::{Connection, Login, MARIADB};
-pub use self::source::{Source, SourceError};
+pub(crate) use self::connection::{LoginSettings, MARIADB, MysqlConnection};
+pub use self::source::{DataSource, SourceError};
 use self::{
     performance::PERFORMANCE,
     tables::{PRIVILEGES, TABLES, USERS},
 };
 use crate::{
-    page::Page,
-    sql::{LogOnce, PlannedQuery, Query, QueryResult, Rows, Server, Table, Version, quoted},
+    page::ExpositionWriter,
+    sql::{
+        DatabaseServer, LogOnce, MetricQuery, PlannedQuery, QueryResult, ResultSet, SqlQuery,
+        Version, quoted,
+    },
 };
 
 /// Timeout for a whole collection, just below the default scrape timeout of ten seconds.
@@ -39,9 +42,9 @@ const STATEMENT_SECONDS: u32 = 5;
 
 /// Options of the MySQL collector.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct MysqlOptions {
     /// The server.
-    pub source: Source,
+    pub source: DataSource,
     /// The enabled collectors.
     pub collectors: BTreeSet<&'static str>,
     /// Timeout for metadata locks, in seconds. `None` keeps the server's setting.
@@ -78,10 +81,10 @@ pub struct Options {
     pub privileges: bool,
 }
 
-impl Default for Options {
+impl Default for MysqlOptions {
     fn default() -> Self {
         Self {
-            source: Source::default(),
+            source: DataSource::default(),
             collectors: default_collectors().collect(),
             lock_wait_timeout: Some(2),
             log_slow_filter: false,
@@ -103,11 +106,11 @@ impl Default for Options {
     }
 }
 
-type Write = fn(&Options, &Rows, &mut Exposition);
+type Write = fn(&MysqlOptions, &ResultSet, &mut Exposition);
 
 /// A collector whose result needs custom code: its name, its SQL, and the function that writes its
 /// rows.
-struct Statement {
+struct CustomCollector {
     collector: &'static str,
     sql: fn(Version) -> &'static str,
     write: Write,
@@ -117,15 +120,15 @@ const fn statement(
     collector: &'static str,
     sql: fn(Version) -> &'static str,
     write: Write,
-) -> Statement {
-    Statement {
+) -> CustomCollector {
+    CustomCollector {
         collector,
         sql,
         write,
     }
 }
 
-const STATEMENTS: &[Statement] = &[
+const STATEMENTS: &[CustomCollector] = &[
     statement(
         "binlog_size",
         |_| "SHOW BINARY LOGS",
@@ -245,7 +248,7 @@ fn is_renamed(version: Version) -> bool {
     ([8, 4, 0]..[MARIADB, 0, 0]).contains(&version)
 }
 
-fn tables() -> impl Iterator<Item = &'static Table> {
+fn tables() -> impl Iterator<Item = &'static MetricQuery> {
     TABLES.iter().chain(PERFORMANCE)
 }
 
@@ -275,23 +278,23 @@ pub fn default_collectors() -> impl Iterator<Item = &'static str> {
 
 /// The collector that a query belongs to.
 #[derive(Debug)]
-enum Part {
-    Table(&'static Table),
+enum CollectorId {
+    Table(&'static MetricQuery),
     Statement(&'static str, Write),
 }
 
 /// The MySQL collector.
 #[derive(Debug)]
-pub struct Mysql {
-    options: Options,
-    server: Server<Connection>,
+pub struct MysqlCollector {
+    options: MysqlOptions,
+    server: DatabaseServer<MysqlConnection>,
     said: LogOnce,
 }
 
-impl Mysql {
+impl MysqlCollector {
     /// Creates the collector. It connects on first use.
-    pub fn new(options: Options) -> Self {
-        let login = Login {
+    pub fn new(options: MysqlOptions) -> Self {
+        let login = LoginSettings {
             source: options.source.clone(),
             lock_wait_timeout: options.lock_wait_timeout,
             is_not_logged: options.log_slow_filter,
@@ -299,7 +302,7 @@ impl Mysql {
         };
         Self {
             options,
-            server: Server::new(login),
+            server: DatabaseServer::new(login),
             said: LogOnce::default(),
         }
     }
@@ -307,7 +310,7 @@ impl Mysql {
     /// Collects and writes all metrics.
     pub async fn collect(&self, page: &mut Exposition) {
         let begun = Instant::now();
-        let plan = |connection: &Connection| {
+        let plan = |connection: &MysqlConnection| {
             (
                 (connection.version, begun.elapsed()),
                 self.plan(connection.version),
@@ -319,13 +322,13 @@ impl Mysql {
             run_queries.as_ref().err(),
         );
         let is_up = f64::from(u8::from(run_queries.is_ok()));
-        Page::new(page).gauge("mysql_up", "Whether the login succeeded.", &[], is_up);
+        ExpositionWriter::new(page).gauge("mysql_up", "Whether the login succeeded.", &[], is_up);
         if let Ok(((version, connecting), answers)) = run_queries {
             self.write(version, connecting, &answers, page);
         }
     }
 
-    fn plan(&self, version: Version) -> Vec<PlannedQuery<Part>> {
+    fn plan(&self, version: Version) -> Vec<PlannedQuery<CollectorId>> {
         let values = self.values();
         let is_chosen = |collector| match collector {
             PRIVILEGES => self.options.privileges && self.options.collectors.contains("mysql.user"),
@@ -334,16 +337,16 @@ impl Mysql {
         let ask = |part, name: &str, sql| PlannedQuery {
             part,
             name: name.to_owned(),
-            query: Query {
+            query: SqlQuery {
                 sql,
-                ..Query::default()
+                ..SqlQuery::default()
             },
         };
         let statements = STATEMENTS
             .iter()
             .filter(|statement| is_chosen(statement.collector));
         let statements = statements.map(
-            |Statement {
+            |CustomCollector {
                  collector,
                  sql,
                  write,
@@ -352,13 +355,13 @@ impl Mysql {
                     "{process_seconds}",
                     &self.options.process_seconds.to_string(),
                 );
-                ask(Part::Statement(collector, *write), collector, sql)
+                ask(CollectorId::Statement(collector, *write), collector, sql)
             },
         );
         let tables = tables().filter(|table| is_chosen(table.collector) && table.is_in(version));
         let tables = tables.map(|table| {
             ask(
-                Part::Table(table),
+                CollectorId::Table(table),
                 table.collector,
                 table.query(version, &values),
             )
@@ -413,7 +416,7 @@ impl Mysql {
         &self,
         version: Version,
         connecting: Duration,
-        answers: &[QueryResult<Part>],
+        answers: &[QueryResult<CollectorId>],
         page: &mut Exposition,
     ) {
         let mut collectors: BTreeMap<&str, (bool, Duration)> = BTreeMap::new();
@@ -421,9 +424,9 @@ impl Mysql {
             let part = format!("{} of {:?}", answer.name, self.options.source);
             self.said.failed(&part, answer.result.as_ref().err());
             let collector = match &answer.part {
-                Part::Table(table) if table.collector == PRIVILEGES => "mysql.user",
-                Part::Table(table) => table.collector,
-                Part::Statement(collector, _) => collector,
+                CollectorId::Table(table) if table.collector == PRIVILEGES => "mysql.user",
+                CollectorId::Table(table) => table.collector,
+                CollectorId::Statement(collector, _) => collector,
             };
             let (is_good, took) = collectors
                 .entry(collector)
@@ -431,12 +434,12 @@ impl Mysql {
             *is_good &= answer.result.is_ok();
             *took += answer.took;
             match (&answer.part, &answer.result) {
-                (Part::Table(table), Ok(rows)) => table.write(version, rows, &[], page),
-                (Part::Statement(_, write), Ok(rows)) => write(&self.options, rows, page),
+                (CollectorId::Table(table), Ok(rows)) => table.write(version, rows, &[], page),
+                (CollectorId::Statement(_, write), Ok(rows)) => write(&self.options, rows, page),
                 (_, Err(_)) => {}
             }
         }
-        let mut page = Page::new(page);
+        let mut page = ExpositionWriter::new(page);
         let mut took = |collector: &str, took: Duration| {
             page.gauge(
                 "mysql_exporter_collector_duration_seconds",

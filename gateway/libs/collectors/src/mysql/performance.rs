@@ -1,7 +1,7 @@
 //! Metric definitions for the `performance_schema` tables.
 
 use super::connection::MARIADB;
-use crate::sql::{TABLE, Table, counter, gauge, summary};
+use crate::sql::{MetricQuery, TABLE, counter, gauge, summary};
 
 const OF_A_STATEMENT: &[(&str, &str)] = &[
     ("schema", "schema_name"),
@@ -19,8 +19,8 @@ const LOCKS: &str = "performance_schema.table_lock_waits_summary_by_table
     WHERE object_schema NOT IN ('mysql', 'performance_schema', 'information_schema')";
 
 /// Ordered by collector.
-pub(super) const PERFORMANCE: &[Table] = &[
-    Table {
+pub(super) const PERFORMANCE: &[MetricQuery] = &[
+    MetricQuery {
         collector: "perf_schema.eventsstatements",
         prefixes: &["mysql_perf_schema_events_statements_"],
         labels: OF_A_STATEMENT,
@@ -74,7 +74,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
             ORDER BY sum_timer_wait DESC LIMIT {limit}",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "perf_schema.eventsstatementssum",
         prefixes: &["mysql_perf_schema_events_statements_sum_"],
         metrics: &[
@@ -124,7 +124,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
         from: "performance_schema.events_statements_summary_by_digest",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "perf_schema.eventswaits",
         prefixes: &["mysql_perf_schema_events_waits_"],
         labels: &[("event_name", "event_name")],
@@ -136,7 +136,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
         from: "performance_schema.events_waits_summary_global_by_event_name",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "perf_schema.file_events",
         prefixes: &["mysql_perf_schema_file_events_"],
         labels: &[("event_name", "event_name")],
@@ -169,7 +169,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
         from: "performance_schema.file_summary_by_event_name",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "perf_schema.file_instances",
         prefixes: &["mysql_perf_schema_file_instances_"],
         labels: &[
@@ -197,7 +197,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
         from: "performance_schema.file_summary_by_instance WHERE file_name REGEXP {files}",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "perf_schema.indexiowaits",
         prefixes: &["mysql_perf_schema_index_io_waits_"],
         labels: &[
@@ -238,7 +238,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
             WHERE object_schema NOT IN ('mysql', 'performance_schema')",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "perf_schema.memory_events",
         prefixes: &["mysql_perf_schema_memory_events_"],
         labels: &[(
@@ -254,7 +254,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
         from: "performance_schema.memory_summary_global_by_event_name WHERE count_alloc > 0",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "perf_schema.replication_applier_status_by_worker",
         prefixes: &["mysql_perf_schema_"],
         labels: &[("channel_name", "channel_name"), ("member_id", "worker_id")],
@@ -301,7 +301,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
         since: [8, 0, 0],
         until: [MARIADB, 0, 0],
     },
-    Table {
+    MetricQuery {
         collector: "perf_schema.replication_group_member_stats",
         prefixes: &["mysql_perf_schema_"],
         metrics: &[
@@ -354,7 +354,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
         until: [MARIADB, 0, 0],
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "perf_schema.tableiowaits",
         prefixes: &["mysql_perf_schema_table_io_waits_"],
         labels: OF_AN_OBJECT,
@@ -388,7 +388,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
             WHERE object_schema NOT IN ('mysql', 'performance_schema')",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "perf_schema.tablelocks",
         prefixes: &["mysql_perf_schema_sql_lock_waits_"],
         labels: OF_AN_OBJECT,
@@ -445,7 +445,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
         from: LOCKS,
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "perf_schema.tablelocks",
         prefixes: &["mysql_perf_schema_external_lock_waits_"],
         labels: OF_AN_OBJECT,

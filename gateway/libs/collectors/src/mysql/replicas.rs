@@ -3,17 +3,17 @@
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
 use super::status::number;
-use crate::{page::Page, sql::Rows};
+use crate::{page::ExpositionWriter, sql::ResultSet};
 
 /// Returns the first non-empty value among these columns.
-fn column<'a>(rows: &Rows, row: &'a [Option<String>], names: &[&str]) -> &'a str {
+fn column<'a>(rows: &ResultSet, row: &'a [Option<String>], names: &[&str]) -> &'a str {
     let mut values = names.iter().filter_map(|name| rows.value(row, name));
     values.find(|value| !value.is_empty()).unwrap_or_default()
 }
 
 /// Writes `SHOW SLAVE STATUS`, or `SHOW REPLICA STATUS` since MySQL 8.4. The latter is exposed
 /// under both old and new names.
-pub(super) fn sources(rows: &Rows, page: &mut Exposition) {
+pub(super) fn sources(rows: &ResultSet, page: &mut Exposition) {
     const HELP: &str = "A value of SHOW SLAVE STATUS.";
     for row in &rows.rows {
         let labels = [
@@ -60,7 +60,7 @@ pub(super) fn sources(rows: &Rows, page: &mut Exposition) {
 }
 
 /// Writes `SHOW SLAVE HOSTS`, or `SHOW REPLICAS` since MySQL 8.4.
-pub(super) fn hosts(rows: &Rows, page: &mut Exposition) {
+pub(super) fn hosts(rows: &ResultSet, page: &mut Exposition) {
     for row in &rows.rows {
         let labels = [
             ("server_id", column(rows, row, &["Server_id"])),
@@ -72,7 +72,7 @@ pub(super) fn hosts(rows: &Rows, page: &mut Exposition) {
                 column(rows, row, &["Slave_UUID", "Replica_UUID"]),
             ),
         ];
-        Page::new(page).info(
+        ExpositionWriter::new(page).info(
             "mysql_heartbeat_mysql_slave_hosts_info",
             "A replica that is registered with this server.",
             &labels,
@@ -81,7 +81,7 @@ pub(super) fn hosts(rows: &Rows, page: &mut Exposition) {
 }
 
 /// Writes the members of a replication group, with all columns as labels.
-pub(super) fn members(rows: &Rows, page: &mut Exposition) {
+pub(super) fn members(rows: &ResultSet, page: &mut Exposition) {
     for row in &rows.rows {
         let names: Vec<String> = rows
             .columns
@@ -93,12 +93,12 @@ pub(super) fn members(rows: &Rows, page: &mut Exposition) {
             .map(|(name, value)| (name.as_str(), value.as_deref().unwrap_or_default()))
             .collect();
         let name = "mysql_perf_schema_replication_group_member_info";
-        Page::new(page).info(name, "A member of the replication group.", &labels);
+        ExpositionWriter::new(page).info(name, "A member of the replication group.", &labels);
     }
 }
 
 /// `SHOW BINARY LOGS`.
-pub(super) fn binary_logs(rows: &Rows, page: &mut Exposition) {
+pub(super) fn binary_logs(rows: &ResultSet, page: &mut Exposition) {
     let Some([Some(last), ..]) = rows.rows.last().map(Vec::as_slice) else {
         return;
     };
@@ -110,7 +110,7 @@ pub(super) fn binary_logs(rows: &Rows, page: &mut Exposition) {
         .rsplit('.')
         .next()
         .and_then(|number| number.parse().ok());
-    let mut page = Page::new(page);
+    let mut page = ExpositionWriter::new(page);
     page.gauge(
         "mysql_binlog_size_bytes",
         "Total size of the binary logs, in bytes.",
@@ -135,7 +135,7 @@ pub(super) fn binary_logs(rows: &Rows, page: &mut Exposition) {
 mod tests {
     use super::*;
 
-    fn samples(write: fn(&Rows, &mut Exposition), rows: &Rows) -> Vec<String> {
+    fn samples(write: fn(&ResultSet, &mut Exposition), rows: &ResultSet) -> Vec<String> {
         let mut page = Exposition::new();
         write(rows, &mut page);
         let text = page.finish();
@@ -153,7 +153,7 @@ mod tests {
             "Seconds_Behind_Source",
             "Source_Log_File",
         ];
-        let rows = Rows::of(&columns, &[&["db1", "Yes", "-", "binlog.000003"]]);
+        let rows = ResultSet::of(&columns, &[&["db1", "Yes", "-", "binlog.000003"]]);
         let labels =
             "{master_host=\"db1\",master_uuid=\"\",channel_name=\"\",connection_name=\"\"}";
         assert_eq!(
@@ -173,7 +173,7 @@ mod tests {
             "Seconds_Behind_Master",
             "Gtid_IO_Pos",
         ];
-        let rows = Rows::of(&columns, &[&["main", "db1", "4", "0-1-100,1-2-7"]]);
+        let rows = ResultSet::of(&columns, &[&["main", "db1", "4", "0-1-100,1-2-7"]]);
         let labels =
             "{master_host=\"db1\",master_uuid=\"\",channel_name=\"\",connection_name=\"main\"";
         assert_eq!(
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn sums_binary_log_sizes() {
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &["Log_name", "File_size"],
             &[&["binlog.000009", "100"], &["binlog.000010", "50"]],
         );

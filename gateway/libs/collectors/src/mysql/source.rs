@@ -53,25 +53,25 @@ pub enum SourceError {
 
 /// A server's address and credentials.
 #[derive(Clone, Default, PartialEq)]
-pub struct Source {
+pub struct DataSource {
     user: String,
     password: String,
-    place: Endpoint,
+    place: ServerEndpoint,
     database: String,
-    pub(super) encryption: Encryption,
+    pub(super) encryption: EncryptionMode,
     sends_plain_password: bool,
     /// Session variables, with their values as SQL.
     settings: Vec<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Endpoint {
+enum ServerEndpoint {
     Tcp { host: String, port: u16 },
     Unix(String),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) enum Encryption {
+pub(super) enum EncryptionMode {
     #[default]
     Never,
     /// Use TLS if the server supports it, without verification.
@@ -81,7 +81,7 @@ pub(super) enum Encryption {
     Verified,
 }
 
-impl Default for Endpoint {
+impl Default for ServerEndpoint {
     fn default() -> Self {
         Self::Tcp {
             host: "127.0.0.1".to_owned(),
@@ -90,7 +90,7 @@ impl Default for Endpoint {
     }
 }
 
-impl Source {
+impl DataSource {
     /// Parses a data source name. An empty one means the local server.
     ///
     /// # Errors
@@ -107,7 +107,7 @@ impl Source {
         let mut source = Self {
             user: user.to_owned(),
             password: password.to_owned(),
-            place: Endpoint::parse(place)?,
+            place: ServerEndpoint::parse(place)?,
             database: decoded(database)?,
             ..Self::default()
         };
@@ -123,10 +123,10 @@ impl Source {
         match name {
             "tls" => {
                 self.encryption = match value.to_lowercase().as_str() {
-                    "1" | "true" => Encryption::Verified,
-                    "0" | "false" | "" => Encryption::Never,
-                    "skip-verify" => Encryption::Unverified,
-                    "preferred" => Encryption::Preferred,
+                    "1" | "true" => EncryptionMode::Verified,
+                    "0" | "false" | "" => EncryptionMode::Never,
+                    "skip-verify" => EncryptionMode::Unverified,
+                    "preferred" => EncryptionMode::Preferred,
                     _ => {
                         return Err(SourceError::Tls);
                     }
@@ -151,8 +151,8 @@ impl Source {
     /// The server's host, or `None` for a Unix socket.
     pub(crate) fn host(&self) -> Option<&str> {
         match &self.place {
-            Endpoint::Tcp { host, .. } => Some(host),
-            Endpoint::Unix(_) => None,
+            ServerEndpoint::Tcp { host, .. } => Some(host),
+            ServerEndpoint::Unix(_) => None,
         }
     }
 
@@ -172,13 +172,15 @@ impl Source {
                     .collect(),
             );
         match &self.place {
-            Endpoint::Unix(path) => return options.socket(Some(path)).into(),
-            Endpoint::Tcp { host, port } => options = options.ip_or_hostname(host).tcp_port(*port),
+            ServerEndpoint::Unix(path) => return options.socket(Some(path)).into(),
+            ServerEndpoint::Tcp { host, port } => {
+                options = options.ip_or_hostname(host).tcp_port(*port)
+            }
         }
         if is_encrypted {
             crate::dial::install_tls_provider();
             let tls = match self.encryption {
-                Encryption::Verified => {
+                EncryptionMode::Verified => {
                     let found = rustls_native_certs::load_native_certs().certs;
                     let found = found
                         .into_iter()
@@ -193,7 +195,7 @@ impl Source {
     }
 }
 
-impl Endpoint {
+impl ServerEndpoint {
     /// Parses `tcp(host:port)` or `unix(path)`. Omitted parts get their defaults.
     fn parse(text: &str) -> Result<Self, SourceError> {
         let (protocol, address) = match text.split_once('(') {
@@ -228,7 +230,7 @@ impl Endpoint {
     }
 }
 
-impl fmt::Display for Endpoint {
+impl fmt::Display for ServerEndpoint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp { host, port } if host.contains(':') => {
@@ -240,7 +242,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-impl fmt::Debug for Source {
+impl fmt::Debug for DataSource {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.instance())
     }
@@ -279,11 +281,16 @@ mod tests {
                 "unix(/run/mysqld/mysqld.sock)/",
             ),
         ] {
-            assert_eq!(Source::parse(name).unwrap().instance(), instance, "{name}");
+            assert_eq!(
+                DataSource::parse(name).unwrap().instance(),
+                instance,
+                "{name}"
+            );
         }
-        let source =
-            Source::parse("u:p/a:s@s@tcp(db)/?tls=skip-verify&time_zone=%27UTC%27&parseTime=true")
-                .unwrap();
+        let source = DataSource::parse(
+            "u:p/a:s@s@tcp(db)/?tls=skip-verify&time_zone=%27UTC%27&parseTime=true",
+        )
+        .unwrap();
         let options = source.options(true);
         assert_eq!(
             (options.user(), options.pass()),
@@ -301,7 +308,7 @@ mod tests {
             "user:secret@tcp(db:secret)/",
             "user:pass@tcp(db)/?tls=secret",
         ] {
-            let error = Source::parse(name).unwrap_err().to_string();
+            let error = DataSource::parse(name).unwrap_err().to_string();
             assert!(!error.contains("secret"), "{error}");
         }
     }

@@ -6,8 +6,8 @@ use protos::prometheus::{MetricKind, exposition::Exposition};
 
 use super::status::pages;
 use crate::{
-    page::Page,
-    sql::{Rows, bound},
+    page::ExpositionWriter,
+    sql::{ResultSet, bound},
 };
 
 /// Columns whose metric name is not the column name plus `_total`.
@@ -57,17 +57,17 @@ const COUNTERS: [&str; 21] = [
 ];
 
 /// `client_statistics`.
-pub(super) fn clients(rows: &Rows, page: &mut Exposition) {
+pub(super) fn clients(rows: &ResultSet, page: &mut Exposition) {
     statistics(rows, "client", page);
 }
 
 /// `user_statistics`.
-pub(super) fn users(rows: &Rows, page: &mut Exposition) {
+pub(super) fn users(rows: &ResultSet, page: &mut Exposition) {
     statistics(rows, "user", page);
 }
 
 /// Writes a statistics table. The first column becomes the label.
-fn statistics(rows: &Rows, label: &str, page: &mut Exposition) {
+fn statistics(rows: &ResultSet, label: &str, page: &mut Exposition) {
     for row in &rows.rows {
         let Some((Some(whose), values)) = row.split_first() else {
             continue;
@@ -95,9 +95,9 @@ fn statistics(rows: &Rows, label: &str, page: &mut Exposition) {
 }
 
 /// Writes `innodb_metrics`: name, subsystem, type, comment, count and enabled status.
-pub(super) fn innodb_metrics(rows: &Rows, page: &mut Exposition) {
+pub(super) fn innodb_metrics(rows: &ResultSet, page: &mut Exposition) {
     const PREFIX: &str = "mysql_info_schema_innodb_metrics";
-    let mut page = Page::new(page);
+    let mut page = ExpositionWriter::new(page);
     for row in &rows.rows {
         let cell = |name: &str| rows.value(row, name);
         let is_on = cell("status") == Some("enabled") || cell("enabled") == Some("1");
@@ -144,7 +144,7 @@ pub(super) fn innodb_metrics(rows: &Rows, page: &mut Exposition) {
 }
 
 /// Writes `query_response_time`: upper bound, query count and total seconds per bucket.
-pub(super) fn response_times(rows: &Rows, name: &str, page: &mut Exposition) {
+pub(super) fn response_times(rows: &ResultSet, name: &str, page: &mut Exposition) {
     if rows.rows.is_empty() {
         return;
     }
@@ -171,7 +171,7 @@ pub(super) fn response_times(rows: &Rows, name: &str, page: &mut Exposition) {
 }
 
 /// `processlist`: user, host, command, state, threads, seconds.
-pub(super) fn processes(rows: &Rows, by_user: bool, by_host: bool, page: &mut Exposition) {
+pub(super) fn processes(rows: &ResultSet, by_user: bool, by_host: bool, page: &mut Exposition) {
     let mut states: BTreeMap<[String; 2], (f64, f64)> = BTreeMap::new();
     let (mut users, mut hosts) = (BTreeMap::new(), BTreeMap::new());
     for row in &rows.rows {
@@ -186,7 +186,7 @@ pub(super) fn processes(rows: &Rows, by_user: bool, by_host: bool, page: &mut Ex
         let host = Some(text(1)).filter(|host| !host.is_empty());
         *hosts.entry(host.unwrap_or("unknown")).or_insert(0.0) += number(4);
     }
-    let mut page = Page::new(page);
+    let mut page = ExpositionWriter::new(page);
     for ([command, state], (threads, seconds)) in &states {
         let labels: &[(&str, &str)] = &[("command", command), ("state", state)];
         page.gauge(
@@ -230,7 +230,7 @@ fn plain_state(state: &str) -> String {
 }
 
 /// `rocksdb_perf_context`: database, table, partition, name, value.
-pub(super) fn rocksdb(rows: &Rows, page: &mut Exposition) {
+pub(super) fn rocksdb(rows: &ResultSet, page: &mut Exposition) {
     for row in &rows.rows {
         let [schema, table, part, Some(name), Some(value)] = &row[..] else {
             continue;
@@ -247,7 +247,7 @@ pub(super) fn rocksdb(rows: &Rows, page: &mut Exposition) {
                 "mysql_info_schema_rocksdb_perf_context_{}",
                 name.to_lowercase()
             );
-            Page::new(page).counter(
+            ExpositionWriter::new(page).counter(
                 &name,
                 "RocksDB performance counter of a table.",
                 &labels,
@@ -280,7 +280,7 @@ mod tests {
             "ROWS_READ",
             "NEW_COLUMN",
         ];
-        let rows = Rows::of(&columns, &[&["app", "3", "1.5", "9", "1"]]);
+        let rows = ResultSet::of(&columns, &[&["app", "3", "1.5", "9", "1"]]);
         assert_eq!(
             samples(|page| users(&rows, page)),
             [
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn response_times_are_a_histogram() {
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &[],
             &[
                 &["0.000010", "4", "0.02"],
@@ -321,7 +321,7 @@ mod tests {
 
     #[test]
     fn threads_are_counted_by_state_user_and_host() {
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &[],
             &[
                 &["app", "10.0.0.1", "Query", "Sending data", "2", "5"],
@@ -349,7 +349,7 @@ mod tests {
     #[test]
     fn innodb_metrics_are_grouped_into_families() {
         let columns = ["NAME", "SUBSYSTEM", "COUNT", "TYPE", "COMMENT", "STATUS"];
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &columns,
             &[
                 &[

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use jiff::civil::DateTime;
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
-use crate::{page::Page, sql::Rows};
+use crate::{page::ExpositionWriter, sql::ResultSet};
 
 /// Status variables that are grouped under a label: name prefix, metric name and label.
 const PARTS: [(&str, &str, &str); 5] = [
@@ -31,7 +31,7 @@ const LATENCIES: [&str; 5] = [
 
 /// Returns sanitized names and their values. The first duplicate wins: the `validate_password`
 /// component and plugin have variables that differ only by `.` and `_`.
-fn pairs(rows: &Rows) -> impl Iterator<Item = (String, &str)> {
+fn pairs(rows: &ResultSet) -> impl Iterator<Item = (String, &str)> {
     let pairs = rows.rows.iter().filter_map(|row| match &row[..] {
         [Some(name), Some(value), ..] => Some((name, value)),
         _ => None,
@@ -55,7 +55,7 @@ pub(super) fn plain_name(name: &str) -> String {
 }
 
 /// Returns a variable's value, unless it is empty.
-fn text<'a>(rows: &'a Rows, name: &str) -> Option<&'a str> {
+fn text<'a>(rows: &'a ResultSet, name: &str) -> Option<&'a str> {
     let value = pairs(rows).find(|(known, _)| known == name);
     value
         .map(|(_, value)| value)
@@ -86,8 +86,8 @@ pub(super) fn number(text: &str) -> Option<f64> {
     })
 }
 
-pub(super) fn status(rows: &Rows, page: &mut Exposition) {
-    let mut page = Page::new(page);
+pub(super) fn status(rows: &ResultSet, page: &mut Exposition) {
+    let mut page = ExpositionWriter::new(page);
     for (name, value) in pairs(rows) {
         let Some(value) = number(value) else {
             continue;
@@ -147,7 +147,7 @@ pub(super) fn status(rows: &Rows, page: &mut Exposition) {
 
 /// Writes buffer pool pages. Dirty pages overlap the other states and the total is their sum, so
 /// neither is a `state`.
-pub(super) fn pages(page: &mut Page<'_>, prefix: &str, state: &str, value: f64) {
+pub(super) fn pages(page: &mut ExpositionWriter<'_>, prefix: &str, state: &str, value: f64) {
     match state {
         "total" => {}
         "dirty" => page.gauge(
@@ -173,8 +173,8 @@ pub(super) fn pages(page: &mut Page<'_>, prefix: &str, state: &str, value: f64) 
     }
 }
 
-pub(super) fn variables(rows: &Rows, page: &mut Exposition) {
-    let mut page = Page::new(page);
+pub(super) fn variables(rows: &ResultSet, page: &mut Exposition) {
+    let mut page = ExpositionWriter::new(page);
     for (name, value) in pairs(rows) {
         if let Some(value) = number(value) {
             let name = format!("mysql_global_variables_{name}");
@@ -232,7 +232,7 @@ fn cache_bytes(options: &str) -> f64 {
 }
 
 /// Extracts values from the text of `SHOW ENGINE INNODB STATUS`.
-pub(super) fn innodb(rows: &Rows, page: &mut Exposition) {
+pub(super) fn innodb(rows: &ResultSet, page: &mut Exposition) {
     let text = rows
         .rows
         .iter()
@@ -261,13 +261,18 @@ pub(super) fn innodb(rows: &Rows, page: &mut Exposition) {
             .split(['\n', ','])
             .find_map(|part| part.trim().strip_suffix(phrase)?.trim().parse().ok());
         if let Some(value) = value {
-            Page::new(page).gauge(&format!("mysql_engine_innodb_{name}"), help, &[], value);
+            ExpositionWriter::new(page).gauge(
+                &format!("mysql_engine_innodb_{name}"),
+                help,
+                &[],
+                value,
+            );
         }
     }
 }
 
 /// `SHOW ENGINE TOKUDB STATUS`.
-pub(super) fn tokudb(rows: &Rows, page: &mut Exposition) {
+pub(super) fn tokudb(rows: &ResultSet, page: &mut Exposition) {
     for row in &rows.rows {
         let [_, Some(name), Some(value), ..] = &row[..] else {
             continue;
@@ -291,9 +296,9 @@ mod tests {
     use super::*;
 
     /// Returns the samples written for `rows`.
-    fn samples(write: fn(&Rows, &mut Exposition), rows: &[&[&str]]) -> Vec<String> {
+    fn samples(write: fn(&ResultSet, &mut Exposition), rows: &[&[&str]]) -> Vec<String> {
         let mut page = Exposition::new();
-        write(&Rows::of(&[], rows), &mut page);
+        write(&ResultSet::of(&[], rows), &mut page);
         let text = page.finish();
         let samples = text.lines().filter(|line| !line.starts_with("# HELP"));
         samples.map(str::to_owned).collect()

@@ -1,7 +1,7 @@
 //! Declarative metric definitions for MySQL and MariaDB tables.
 
 use super::connection::MARIADB;
-use crate::sql::{Metric, TABLE, Table, counter, gauge};
+use crate::sql::{ColumnMetric, MetricQuery, TABLE, counter, gauge};
 
 /// Condition that excludes the system databases.
 pub(super) const USERS: &str =
@@ -12,17 +12,17 @@ const OF_A_USER: &[(&str, &str)] = &[("mysql_user", "user"), ("hostmask", "host"
 /// The optional privileges part of the `mysql.user` collector.
 pub(super) const PRIVILEGES: &str = "mysql.user.privileges";
 
-const fn privilege(name: &'static str, sql: &'static str) -> Metric {
+const fn privilege(name: &'static str, sql: &'static str) -> ColumnMetric {
     gauge(name, "Whether the user has this global privilege.").of(sql)
 }
 
-const TABLESPACES: Table = Table {
+const TABLESPACES: MetricQuery = MetricQuery {
     prefixes: &["mysql_info_schema_innodb_tablespace_"],
     metrics: &[gauge("space_info", "ID of the tablespace.").of("space")],
     ..TABLE
 };
 
-const TABLESPACE_SIZES: Table = Table {
+const TABLESPACE_SIZES: MetricQuery = MetricQuery {
     prefixes: &["mysql_info_schema_innodb_tablespace_"],
     labels: &[("tablespace_name", "name")],
     metrics: &[
@@ -41,8 +41,8 @@ const TABLESPACE_SIZES: Table = Table {
 };
 
 /// Ordered by collector.
-pub(super) const TABLES: &[Table] = &[
-    Table {
+pub(super) const TABLES: &[MetricQuery] = &[
+    MetricQuery {
         collector: "auto_increment.columns",
         prefixes: &["mysql_info_schema_"],
         labels: &[
@@ -72,7 +72,7 @@ pub(super) const TABLES: &[Table] = &[
             WHERE t.auto_increment IS NOT NULL AND c.extra = 'auto_increment'",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "heartbeat",
         prefixes: &["mysql_heartbeat_"],
         labels: &[("server_id", "server_id")],
@@ -88,7 +88,7 @@ pub(super) const TABLES: &[Table] = &[
         from: "{heartbeat}",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "info_schema.innodb_cmp",
         prefixes: &["mysql_info_schema_innodb_cmp_"],
         labels: &[("page_size", "page_size")],
@@ -110,7 +110,7 @@ pub(super) const TABLES: &[Table] = &[
         from: "information_schema.innodb_cmp",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "info_schema.innodb_cmpmem",
         prefixes: &["mysql_info_schema_innodb_cmpmem_"],
         labels: &[
@@ -130,7 +130,7 @@ pub(super) const TABLES: &[Table] = &[
         from: "information_schema.innodb_cmpmem",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "info_schema.innodb_tablespaces",
         labels: &[
             ("tablespace_name", "name"),
@@ -143,7 +143,7 @@ pub(super) const TABLES: &[Table] = &[
         until: [MARIADB, 0, 0],
         ..TABLESPACES
     },
-    Table {
+    MetricQuery {
         collector: "info_schema.innodb_tablespaces",
         labels: &[
             ("tablespace_name", "name"),
@@ -155,20 +155,20 @@ pub(super) const TABLES: &[Table] = &[
         since: [MARIADB, 0, 0],
         ..TABLESPACES
     },
-    Table {
+    MetricQuery {
         collector: "info_schema.innodb_tablespaces",
         from: "information_schema.innodb_tablespaces",
         since: [8, 0, 0],
         until: [MARIADB, 0, 0],
         ..TABLESPACE_SIZES
     },
-    Table {
+    MetricQuery {
         collector: "info_schema.innodb_tablespaces",
         from: "information_schema.innodb_sys_tablespaces",
         since: [MARIADB, 0, 0],
         ..TABLESPACE_SIZES
     },
-    Table {
+    MetricQuery {
         collector: "info_schema.replica_host",
         prefixes: &["mysql_info_schema_replica_host_"],
         labels: &[
@@ -195,7 +195,7 @@ pub(super) const TABLES: &[Table] = &[
         from: "information_schema.replica_host_status",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "info_schema.schemastats",
         prefixes: &["mysql_info_schema_schema_statistics_"],
         labels: &[("schema", "table_schema")],
@@ -211,7 +211,7 @@ pub(super) const TABLES: &[Table] = &[
         from: "information_schema.table_statistics GROUP BY table_schema",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "info_schema.tables",
         prefixes: &["mysql_info_schema_"],
         labels: &[
@@ -226,7 +226,7 @@ pub(super) const TABLES: &[Table] = &[
         from: "information_schema.tables WHERE {tables}",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "info_schema.tables",
         prefixes: &["mysql_info_schema_"],
         labels: &[("schema", "table_schema"), ("table", "table_name")],
@@ -245,7 +245,7 @@ pub(super) const TABLES: &[Table] = &[
         from: "information_schema.tables WHERE {tables}",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "info_schema.tablestats",
         prefixes: &["mysql_info_schema_table_statistics_"],
         labels: &[("schema", "table_schema"), ("table", "table_name")],
@@ -261,7 +261,7 @@ pub(super) const TABLES: &[Table] = &[
         from: "information_schema.table_statistics",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "mysql.user",
         prefixes: &["mysql_mysql_"],
         labels: OF_A_USER,
@@ -286,7 +286,7 @@ pub(super) const TABLES: &[Table] = &[
         from: "mysql.user",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: PRIVILEGES,
         prefixes: &["mysql_mysql_"],
         labels: OF_A_USER,
@@ -324,7 +324,7 @@ pub(super) const TABLES: &[Table] = &[
         from: "mysql.user",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "sys.user_summary",
         prefixes: &["mysql_sys_"],
         labels: &[("user", "user")],

@@ -4,7 +4,7 @@
 
 use sha2::{Digest, Sha256};
 
-use super::lexer::{Dialect, Kind, SqlToken, tokens};
+use super::lexer::{SqlDialect, SqlToken, TokenKind, tokens};
 
 /// Replaces a literal or placeholder.
 const VALUE: &str = "?";
@@ -55,8 +55,9 @@ pub(super) fn fingerprint(statement: &str) -> Option<String> {
 
 /// Returns the lowercase tokens of a statement, with each list of values collapsed to one.
 fn parts(statement: &str) -> Vec<String> {
-    let is_said = |token: &SqlToken<'_>| !matches!(token.kind, Kind::Comment | Kind::Rest);
-    let tokens: Vec<SqlToken<'_>> = tokens(statement, Dialect::PostgreSql)
+    let is_said =
+        |token: &SqlToken<'_>| !matches!(token.kind, TokenKind::Comment | TokenKind::Rest);
+    let tokens: Vec<SqlToken<'_>> = tokens(statement, SqlDialect::PostgreSql)
         .filter(is_said)
         .collect();
     let mut parts: Vec<String> = Vec::new();
@@ -64,15 +65,15 @@ fn parts(statement: &str) -> Vec<String> {
         // `B'01'`, `X'1F'` and `N'text'` are one value.
         let is_before_text = tokens
             .get(at + 1)
-            .is_some_and(|next| next.kind == Kind::Text && next.text.starts_with('\''));
+            .is_some_and(|next| next.kind == TokenKind::Text && next.text.starts_with('\''));
         let is_prefix =
             token.text.len() == 1 && token.text.contains(['b', 'B', 'n', 'N', 'x', 'X']);
         match token.kind {
-            Kind::Space => {}
-            Kind::Word if is_prefix && is_before_text => {}
-            Kind::Text | Kind::Number | Kind::Parameter => push_value(&mut parts),
-            Kind::Word if is_constant(token, &parts) => push_value(&mut parts),
-            Kind::Quoted => parts.push(token.text.to_owned()),
+            TokenKind::Space => {}
+            TokenKind::Word if is_prefix && is_before_text => {}
+            TokenKind::Text | TokenKind::Number | TokenKind::Parameter => push_value(&mut parts),
+            TokenKind::Word if is_constant(token, &parts) => push_value(&mut parts),
+            TokenKind::Quoted => parts.push(token.text.to_owned()),
             _ => {
                 parts.push(token.text.to_lowercase());
                 shorten(&mut parts);

@@ -32,12 +32,12 @@ use tokio::{
 };
 
 pub use error::ObserveError;
-pub use provider::Provider;
-use text::Text;
+pub use provider::ProviderInfo;
+use text::LogfmtBuilder;
 
 use crate::{
-    page::Page,
-    sql::{self, Pool},
+    page::ExpositionWriter,
+    sql::{self, ConnectionPool},
 };
 
 /// Minimum interval between repeats of large, rarely changing data such as schemas and plans.
@@ -69,14 +69,14 @@ pub const EXCLUDED: [&str; 6] = [
 
 /// The identity of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct ServerIdentity {
     /// Stable for the lifetime of the server's data.
     pub id: String,
     /// The version, as the server reports it.
     pub version: String,
 }
 
-impl Identity {
+impl ServerIdentity {
     /// Hashes `parts`, so that the ID does not reveal them.
     fn of(parts: &str, version: String) -> Self {
         let digest = Sha256::digest(parts);
@@ -89,7 +89,7 @@ impl Identity {
 
 /// A log line for Loki.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct LogLine {
     /// Value of the `op` label.
     pub op: &'static str,
     /// Timestamp in Unix nanoseconds. `None` means now.
@@ -102,7 +102,7 @@ pub struct Line {
 #[derive(Debug)]
 pub enum ObserverEvent {
     /// Log lines to forward.
-    Lines(Vec<Line>),
+    Lines(Vec<LogLine>),
     /// The outcome of a collector run.
     Looked {
         /// The collector's name.
@@ -113,21 +113,25 @@ pub enum ObserverEvent {
 }
 
 /// Observes one database server.
-pub trait Observer: Debug + Send + Sync + 'static {
+pub trait DatabaseObserver: Debug + Send + Sync + 'static {
     /// Queries the server's identity.
     ///
     /// # Errors
     /// Fails if the query fails.
-    fn identify(&self) -> impl Future<Output = Result<Identity, ObserveError>> + Send;
+    fn identify(&self) -> impl Future<Output = Result<ServerIdentity, ObserveError>> + Send;
 
     /// Runs the collectors periodically until the receiver is dropped.
-    fn run(&self, identity: &Identity, teller: EventSender) -> impl Future<Output = ()> + Send;
+    fn run(
+        &self,
+        identity: &ServerIdentity,
+        teller: EventSender,
+    ) -> impl Future<Output = ()> + Send;
 
     /// Writes the observer's metrics. Connection information is included once the identity is
     /// known.
     fn write(
         &self,
-        identity: Option<&Identity>,
+        identity: Option<&ServerIdentity>,
         page: &mut Exposition,
     ) -> impl Future<Output = ()> + Send;
 }
@@ -144,14 +148,14 @@ impl EventSender {
     }
 
     /// Sends lines. A closed receiver is ignored, because it means the run is ending.
-    async fn send_lines(&self, lines: Vec<Line>) {
+    async fn send_lines(&self, lines: Vec<LogLine>) {
         if !lines.is_empty() {
             let _ = self.0.send(ObserverEvent::Lines(lines)).await;
         }
     }
 
     /// Sends and clears `lines` if the batch is full.
-    async fn send_if_full(&self, lines: &mut Vec<Line>) {
+    async fn send_if_full(&self, lines: &mut Vec<LogLine>) {
         if lines.len() >= LINES {
             self.send_lines(std::mem::take(lines)).await;
         }
@@ -159,7 +163,7 @@ impl EventSender {
 }
 
 /// Collects one kind of data from a database.
-trait Collector: Send {
+trait DatabaseCollector: Send {
     /// The name used in logs and health reports.
     const NAME: &'static str;
 
@@ -177,7 +181,7 @@ trait Collector: Send {
 }
 
 /// Runs a collector immediately and then at its interval, until the receiver is dropped.
-fn run_periodically<'c, C: Collector + 'c>(
+fn run_periodically<'c, C: DatabaseCollector + 'c>(
     mut collector: C,
     teller: &EventSender,
 ) -> BoxFuture<'c, ()> {
@@ -210,11 +214,17 @@ struct Reachability {
 
 impl Reachability {
     /// Writes the connection info metric, unless the server is down.
-    fn write(&self, engine: &str, version: &str, provider: Option<&Provider>, page: &mut Page<'_>) {
+    fn write(
+        &self,
+        engine: &str,
+        version: &str,
+        provider: Option<&ProviderInfo>,
+        page: &mut ExpositionWriter<'_>,
+    ) {
         if self.misses.load(Ordering::Relaxed) >= MISSES {
             return;
         }
-        let unknown = Provider {
+        let unknown = ProviderInfo {
             name: "unknown",
             region: "unknown".to_owned(),
             account: "unknown".to_owned(),
@@ -235,12 +245,12 @@ impl Reachability {
 }
 
 /// Pings a server periodically.
-struct Ping<'o, C: sql::Connection> {
-    server: &'o Pool<C>,
+struct PingCollector<'o, C: sql::SqlConnection> {
+    server: &'o ConnectionPool<C>,
     presence: &'o Reachability,
 }
 
-impl<C: sql::Connection> Collector for Ping<'_, C> {
+impl<C: sql::SqlConnection> DatabaseCollector for PingCollector<'_, C> {
     const NAME: &'static str = CONNECTION_INFO;
 
     fn interval(&self) -> Duration {
@@ -261,9 +271,9 @@ impl<C: sql::Connection> Collector for Ping<'_, C> {
 
 /// Records when each key was last sent.
 #[derive(Debug, Default)]
-struct Throttle(HashMap<String, Instant>);
+struct KeyThrottle(HashMap<String, Instant>);
 
-impl Throttle {
+impl KeyThrottle {
     /// Whether a key is due to be sent again.
     fn is_due(&self, key: &str) -> bool {
         self.0.get(key).is_none_or(|told| told.elapsed() >= REPEAT)
@@ -293,10 +303,10 @@ async fn send_checks<const N: usize>(
     let (mut lines, mut failed) = (Vec::new(), Vec::new());
     for (check, result) in checks {
         match result {
-            Ok((is_good, value)) => lines.push(Line {
+            Ok((is_good, value)) => lines.push(LogLine {
                 op: "health_status",
                 time: None,
-                text: Text::new()
+                text: LogfmtBuilder::new()
                     .pair("check", check)
                     .pair("result", is_good)
                     .pair("value", value)
@@ -320,9 +330,9 @@ fn list<'n>(names: impl IntoIterator<Item = &'n str>, quoted: impl Fn(&str) -> S
 }
 
 /// Reads the columns of a row in order.
-struct Fields<'r>(std::slice::Iter<'r, Option<String>>);
+struct ColumnReader<'r>(std::slice::Iter<'r, Option<String>>);
 
-impl<'r> Fields<'r> {
+impl<'r> ColumnReader<'r> {
     fn of(row: &'r [Option<String>]) -> Self {
         Self(row.iter())
     }

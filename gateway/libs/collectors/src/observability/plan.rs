@@ -3,13 +3,13 @@
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::{Line, table::encoded, text::Text};
+use super::{LogLine, table::encoded, text::LogfmtBuilder};
 
 /// A plan node and its inputs.
 #[derive(Clone, Debug, Default, Serialize, PartialEq)]
-pub(super) struct Step {
+pub(super) struct PlanNode {
     pub(super) operation: String,
-    pub(super) details: Details,
+    pub(super) details: PlanDetails,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) children: Vec<Self>,
 }
@@ -17,7 +17,7 @@ pub(super) struct Step {
 /// The attributes of a plan node.
 #[derive(Clone, Debug, Default, Serialize, PartialEq)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Details {
+pub(super) struct PlanDetails {
     pub(super) estimated_rows: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) estimated_cost: Option<f64>,
@@ -40,11 +40,11 @@ pub(super) struct Details {
 }
 
 /// A statement's plan, or the reason it was skipped.
-pub(super) type Outcome = Result<Step, &'static str>;
+pub(super) type Outcome = Result<PlanNode, &'static str>;
 
 /// Identifies the statement that a plan belongs to.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct About<'a> {
+pub(super) struct PlanSubject<'a> {
     pub(super) engine: &'static str,
     pub(super) version: &'a str,
     /// The database, or schema, in which the statement runs.
@@ -56,7 +56,7 @@ pub(super) struct About<'a> {
 #[derive(Serialize)]
 struct PlanOutput<'a> {
     metadata: PlanMetadata<'a>,
-    plan: &'a Step,
+    plan: &'a PlanNode,
 }
 
 #[derive(Serialize)]
@@ -70,10 +70,10 @@ struct PlanMetadata<'a> {
     processing_result_reason: &'a str,
 }
 
-impl About<'_> {
+impl PlanSubject<'_> {
     /// Builds the log line for a plan.
-    pub(super) fn line(self, outcome: &Outcome) -> Line {
-        let nothing = Step::default();
+    pub(super) fn line(self, outcome: &Outcome) -> LogLine {
+        let nothing = PlanNode::default();
         let (plan, result, reason) = match outcome {
             Ok(step) => (step, "success", ""),
             Err(why) => (&nothing, "skipped", *why),
@@ -89,11 +89,11 @@ impl About<'_> {
             },
             plan,
         };
-        let text = Text::new()
+        let text = LogfmtBuilder::new()
             .pair("schema", self.database)
             .pair("digest", self.statement)
             .pair("explain_plan_output", encoded(&output));
-        Line {
+        LogLine {
             op: "explain_plan_output",
             time: None,
             text: text.finish(),

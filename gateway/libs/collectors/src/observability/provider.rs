@@ -2,7 +2,7 @@
 
 /// A cloud provider and its identifiers for a database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Provider {
+pub struct ProviderInfo {
     /// `aws`, `azure` or `gcp`.
     pub name: &'static str,
     /// The region, or the resource group in Azure.
@@ -13,7 +13,7 @@ pub struct Provider {
     pub instance: String,
 }
 
-impl Provider {
+impl ProviderInfo {
     /// Parses an ARN such as `arn:aws:rds:eu-west-1:123456789012:db:orders`.
     pub fn aws(name: &str) -> Option<Self> {
         let parts: Vec<&str> = name.splitn(6, ':').collect();
@@ -84,7 +84,7 @@ impl Provider {
 mod tests {
     use super::*;
 
-    fn parts(provider: Option<Provider>) -> Option<[String; 4]> {
+    fn parts(provider: Option<ProviderInfo>) -> Option<[String; 4]> {
         let provider = provider?;
         let name = provider.name.to_owned();
         Some([name, provider.region, provider.account, provider.instance])
@@ -95,31 +95,31 @@ mod tests {
         let known = |parts: [&str; 4]| Some(parts.map(str::to_owned));
         for (found, expected) in [
             (
-                Provider::aws("arn:aws:rds:eu-west-1:123:db:orders"),
+                ProviderInfo::aws("arn:aws:rds:eu-west-1:123:db:orders"),
                 known(["aws", "eu-west-1", "123", "orders"]),
             ),
             (
-                Provider::aws("arn:aws:rds:eu-west-1:123:cluster:x"),
+                ProviderInfo::aws("arn:aws:rds:eu-west-1:123:cluster:x"),
                 known(["aws", "eu-west-1", "123", "unknown"]),
             ),
-            (Provider::aws("your-rds-db-arn"), None),
+            (ProviderInfo::aws("your-rds-db-arn"), None),
             (
-                Provider::gcp("shop:us-central1:db"),
+                ProviderInfo::gcp("shop:us-central1:db"),
                 known(["gcp", "us-central1", "shop", "db"]),
             ),
-            (Provider::gcp("shop::db"), None),
+            (ProviderInfo::gcp("shop::db"), None),
             (
-                Provider::of_host("orders.abc.eu-west-1.rds.amazonaws.com", "x"),
+                ProviderInfo::of_host("orders.abc.eu-west-1.rds.amazonaws.com", "x"),
                 known(["aws", "eu-west-1", "unknown", "orders"]),
             ),
             (
-                Provider::of_host(
+                ProviderInfo::of_host(
                     "orders.privatelink.postgres.database.azure.com",
                     "postgres.database.azure.com",
                 ),
                 known(["azure", "", "", "orders"]),
             ),
-            (Provider::of_host("db.example", "x"), None),
+            (ProviderInfo::of_host("db.example", "x"), None),
         ] {
             assert_eq!(parts(found), expected);
         }

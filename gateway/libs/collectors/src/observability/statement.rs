@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::lexer::{Dialect, Kind, SqlToken, tokens};
+use super::lexer::{SqlDialect, SqlToken, TokenKind, tokens};
 
 /// Replaces a literal.
 const PLACE: &str = "?";
@@ -108,8 +108,9 @@ const AFTER_TABLES: [&str; 17] = [
 ];
 
 /// Tokenizes a statement, without whitespace and comments.
-fn parts(statement: &str, dialect: Dialect) -> Vec<SqlToken<'_>> {
-    let is_part = |token: &SqlToken<'_>| !matches!(token.kind, Kind::Space | Kind::Comment);
+fn parts(statement: &str, dialect: SqlDialect) -> Vec<SqlToken<'_>> {
+    let is_part =
+        |token: &SqlToken<'_>| !matches!(token.kind, TokenKind::Space | TokenKind::Comment);
     tokens(statement, dialect).filter(is_part).collect()
 }
 
@@ -119,19 +120,19 @@ pub(super) fn is_cut(statement: &str) -> bool {
 }
 
 /// Replaces all literals with a placeholder.
-pub(super) fn redacted(statement: &str, dialect: Dialect) -> String {
+pub(super) fn redacted(statement: &str, dialect: SqlDialect) -> String {
     let shown = |token: SqlToken<'_>| match token.kind {
-        Kind::Text | Kind::Number | Kind::Rest => PLACE.to_owned(),
+        TokenKind::Text | TokenKind::Number | TokenKind::Rest => PLACE.to_owned(),
         _ => token.text.to_owned(),
     };
     tokens(statement, dialect).map(shown).collect::<String>()
 }
 
 /// Removes comments and replaces string literals, because servers do not normalize passwords.
-pub(super) fn bare(statement: &str, dialect: Dialect) -> String {
+pub(super) fn bare(statement: &str, dialect: SqlDialect) -> String {
     let shown = |token: SqlToken<'_>| match token.kind {
-        Kind::Comment | Kind::Rest => String::new(),
-        Kind::Text => PLACE.to_owned(),
+        TokenKind::Comment | TokenKind::Rest => String::new(),
+        TokenKind::Text => PLACE.to_owned(),
         _ => token.text.to_owned(),
     };
     let text: String = tokens(statement, dialect).map(shown).collect();
@@ -141,16 +142,18 @@ pub(super) fn bare(statement: &str, dialect: Dialect) -> String {
 /// Normalizes a condition from a MySQL plan: lowercase, space-separated and redacted.
 pub(super) fn condition(text: &str) -> String {
     let mut shown: Vec<String> = Vec::new();
-    let parts = parts(text, Dialect::MySql);
+    let parts = parts(text, SqlDialect::MySql);
     for (at, part) in parts.iter().enumerate() {
-        let is_value = matches!(part.kind, Kind::Text | Kind::Number | Kind::Parameter)
-            || part.is("null")
+        let is_value = matches!(
+            part.kind,
+            TokenKind::Text | TokenKind::Number | TokenKind::Parameter
+        ) || part.is("null")
             || (part.is("*") && shown.last().is_some_and(|last| last == "("));
-        let is_charset = part.kind == Kind::Word
+        let is_charset = part.kind == TokenKind::Word
             && part.text.starts_with('_')
             && parts
                 .get(at + 1)
-                .is_some_and(|next| next.kind == Kind::Text);
+                .is_some_and(|next| next.kind == TokenKind::Text);
         match (&mut shown[..], is_value) {
             // Collapse a list of values.
             ([.., value, comma], true) if comma == "," && (value == PLACE || value == CUT) => {
@@ -166,11 +169,11 @@ pub(super) fn condition(text: &str) -> String {
 }
 
 /// Whether the text is a single read-only statement, and so is safe to explain.
-pub(super) fn is_reading(statement: &str, dialect: Dialect) -> bool {
+pub(super) fn is_reading(statement: &str, dialect: SqlDialect) -> bool {
     let parts = parts(statement, dialect);
     let (mut locks, mut is_over) = (0, false);
     for (at, part) in parts.iter().enumerate() {
-        if is_over || part.kind == Kind::Rest {
+        if is_over || part.kind == TokenKind::Rest {
             return false;
         }
         is_over = part.is(";");
@@ -181,7 +184,7 @@ pub(super) fn is_reading(statement: &str, dialect: Dialect) -> bool {
             locks - i32::from(locks > 0)
         };
         let is_called = parts.get(at + 1).is_some_and(|next| next.is("("));
-        let writes = part.kind == Kind::Word
+        let writes = part.kind == TokenKind::Word
             && WRITING.iter().any(|word| part.is(word))
             && !(part.is("UPDATE") && locks > 0)
             && !(is_called && FUNCTIONS.iter().any(|word| part.is(word)));
@@ -194,12 +197,12 @@ pub(super) fn is_reading(statement: &str, dialect: Dialect) -> bool {
 
 /// A table reference.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Name {
+pub(super) struct TableName {
     pub(super) schema: Option<String>,
     pub(super) table: String,
 }
 
-impl std::fmt::Display for Name {
+impl std::fmt::Display for TableName {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if let Some(schema) = &self.schema {
             write!(formatter, "{schema}.")?;
@@ -209,7 +212,7 @@ impl std::fmt::Display for Name {
 }
 
 /// Returns the normalized names of the tables that a statement references.
-pub(super) fn tables(statement: &str, dialect: Dialect) -> BTreeSet<Name> {
+pub(super) fn tables(statement: &str, dialect: SqlDialect) -> BTreeSet<TableName> {
     let parts = parts(statement.trim_end_matches(CUT), dialect);
     let common = common(&parts, dialect);
     let mut found = BTreeSet::new();
@@ -219,7 +222,7 @@ pub(super) fn tables(statement: &str, dialect: Dialect) -> BTreeSet<Name> {
         let before = at.checked_sub(1).map(|before| &parts[before]);
         let is_table = is_next
             && part.is_name()
-            && (part.kind == Kind::Quoted || !NO_TABLES.iter().any(|word| part.is(word)));
+            && (part.kind == TokenKind::Quoted || !NO_TABLES.iter().any(|word| part.is(word)));
         if is_table {
             let (name, end) = name(&parts, at, dialect);
             let is_filled = before.is_some_and(|before| before.is("INTO"));
@@ -234,7 +237,7 @@ pub(super) fn tables(statement: &str, dialect: Dialect) -> BTreeSet<Name> {
         is_next = here.is_list && part.is(",");
         if part.is("(") {
             let is_call =
-                before.is_some_and(|before| before.kind == Kind::Word && !is_keyword(before));
+                before.is_some_and(|before| before.kind == TokenKind::Word && !is_keyword(before));
             above.push(std::mem::replace(
                 &mut here,
                 NestingLevel {
@@ -244,7 +247,7 @@ pub(super) fn tables(statement: &str, dialect: Dialect) -> BTreeSet<Name> {
             ));
         } else if part.is(")") {
             here = above.pop().unwrap_or_default();
-        } else if part.kind == Kind::Word {
+        } else if part.kind == TokenKind::Word {
             is_next =
                 BEFORE_TABLES.iter().any(|word| part.is(word)) && !is_other(before, part, here);
             here.is_call &= !part.is("SELECT");
@@ -286,7 +289,7 @@ fn is_keyword(word: &SqlToken<'_>) -> bool {
 }
 
 /// Parses a qualified name at `at`. Returns it and the index of the next token.
-fn name(parts: &[SqlToken<'_>], mut at: usize, dialect: Dialect) -> (Name, usize) {
+fn name(parts: &[SqlToken<'_>], mut at: usize, dialect: SqlDialect) -> (TableName, usize) {
     let mut steps = vec![plain(&parts[at], dialect)];
     at += 1;
     while let [dot, next, ..] = &parts[at..]
@@ -298,25 +301,25 @@ fn name(parts: &[SqlToken<'_>], mut at: usize, dialect: Dialect) -> (Name, usize
     }
     let table = steps.pop().unwrap_or_default();
     let schema = steps.pop();
-    (Name { schema, table }, at)
+    (TableName { schema, table }, at)
 }
 
 /// Unquotes an identifier, or folds its case as the server does.
-fn plain(part: &SqlToken<'_>, dialect: Dialect) -> String {
+fn plain(part: &SqlToken<'_>, dialect: SqlDialect) -> String {
     match (part.kind, dialect) {
-        (Kind::Quoted, _) => {
+        (TokenKind::Quoted, _) => {
             let quote = &part.text[..1];
             let text = part.text[1..].strip_suffix(quote);
             text.unwrap_or(&part.text[1..])
                 .replace(&quote.repeat(2), quote)
         }
-        (_, Dialect::PostgreSql) => part.text.to_lowercase(),
+        (_, SqlDialect::PostgreSql) => part.text.to_lowercase(),
         _ => part.text.to_owned(),
     }
 }
 
 /// The names of common table expressions, which look like tables: `WITH name (...) AS (`.
-fn common(parts: &[SqlToken<'_>], dialect: Dialect) -> BTreeSet<String> {
+fn common(parts: &[SqlToken<'_>], dialect: SqlDialect) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     if !parts.iter().any(|part| part.is("WITH")) {
         return found;
@@ -356,7 +359,7 @@ pub(super) fn traceparent(statement: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Dialect::*, *};
+    use super::{SqlDialect::*, *};
 
     #[test]
     fn redacts_literals() {

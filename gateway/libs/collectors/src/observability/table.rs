@@ -5,16 +5,16 @@ use serde::Serialize;
 
 /// The definition of a table.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Table {
-    pub(super) columns: Vec<Column>,
+pub(super) struct TableDefinition {
+    pub(super) columns: Vec<ColumnDefinition>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) indexes: Vec<Index>,
+    pub(super) indexes: Vec<IndexDefinition>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) foreign_keys: Vec<ForeignKey>,
 }
 
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Column {
+pub(super) struct ColumnDefinition {
     pub(super) name: String,
     #[serde(rename = "type")]
     pub(super) kind: String,
@@ -29,7 +29,7 @@ pub(super) struct Column {
 }
 
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Index {
+pub(super) struct IndexDefinition {
     pub(super) name: String,
     #[serde(rename = "type")]
     pub(super) kind: String,
@@ -65,16 +65,16 @@ mod tests {
 
     #[test]
     fn empty_fields_are_omitted() {
-        let table = Table {
-            columns: vec![Column {
+        let table = TableDefinition {
+            columns: vec![ColumnDefinition {
                 name: "id".to_owned(),
                 kind: "integer".to_owned(),
                 primary_key: true,
-                ..Column::default()
+                ..ColumnDefinition::default()
             }],
-            indexes: vec![Index {
+            indexes: vec![IndexDefinition {
                 expressions: vec!["lower(name)".to_owned()],
-                ..Index::default()
+                ..IndexDefinition::default()
             }],
             foreign_keys: Vec::new(),
         };

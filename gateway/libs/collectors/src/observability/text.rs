@@ -3,9 +3,9 @@
 use std::fmt::{Display, Write};
 
 /// A logfmt line under construction.
-pub(super) struct Text(String);
+pub(super) struct LogfmtBuilder(String);
 
-impl Text {
+impl LogfmtBuilder {
     pub(super) fn new() -> Self {
         Self(r#"level="info""#.to_owned())
     }
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn values_are_escaped() {
-        let text = Text::new()
+        let text = LogfmtBuilder::new()
             .pair("app", "a \"b\"\\\n\u{1}é")
             .optional_pair("none", None::<&str>)
             .pair("pid", 7)

@@ -14,10 +14,10 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::Source;
+use super::DataSource;
 use crate::{
     dial::install_tls_provider,
-    sql::{self, ConnectError, PING, Query, QueryError, Rows},
+    sql::{self, ConnectError, PING, QueryError, ResultSet, SqlQuery},
 };
 
 /// Number of threads per database from which logins are rate-limited, because the driver cannot
@@ -43,26 +43,26 @@ const DENIED: [usize; 2] = [1017, 28000];
 const DENIED_PAUSE: Duration = Duration::from_secs(300);
 
 /// Opens the sessions of a database.
-pub(super) struct Dialer {
-    source: Source,
+pub(super) struct SessionDialer {
+    source: DataSource,
     /// Each session thread holds a reference, so the reference count gives the number of threads.
-    pause: Arc<Mutex<Option<Pause>>>,
+    pause: Arc<Mutex<Option<LoginBackoff>>>,
 }
 
 /// The end of a login backoff, and its reason.
 #[derive(Clone)]
-struct Pause {
+struct LoginBackoff {
     until: Instant,
     why: String,
 }
 
 /// A handle to a session thread, which exits when this is dropped.
-pub(super) struct Connection(mpsc::Sender<Call>);
+pub(super) struct OracleConnection(mpsc::Sender<Call>);
 
 struct Call {
     sql: String,
     deadline: Instant,
-    answer: oneshot::Sender<Result<Rows, QueryError>>,
+    answer: oneshot::Sender<Result<ResultSet, QueryError>>,
 }
 
 /// The reason a login failed.
@@ -71,8 +71,8 @@ enum NoSession {
     Failed(String),
 }
 
-impl Dialer {
-    pub(super) fn new(source: Source) -> Self {
+impl SessionDialer {
+    pub(super) fn new(source: DataSource) -> Self {
         Self {
             source,
             pause: Arc::default(),
@@ -94,22 +94,22 @@ impl Dialer {
         if threads + 1 >= THREADS_MANY {
             let why = "several logins are hung; retrying every minute".to_owned();
             let until = now + LOGIN_PAUSE;
-            *pause = Some(Pause { until, why });
+            *pause = Some(LoginBackoff { until, why });
         }
         Ok(())
     }
 }
 
-impl fmt::Debug for Dialer {
+impl fmt::Debug for SessionDialer {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.source.fmt(formatter)
     }
 }
 
-impl sql::Connection for Connection {
-    type Source = Dialer;
+impl sql::SqlConnection for OracleConnection {
+    type Source = SessionDialer;
 
-    async fn open(dialer: &Dialer, deadline: Instant) -> Result<Self, ConnectError> {
+    async fn open(dialer: &SessionDialer, deadline: Instant) -> Result<Self, ConnectError> {
         dialer.admit().map_err(ConnectError::failed)?;
         let (calls, inbox) = mpsc::channel();
         let (opened, is_open) = oneshot::channel();
@@ -128,7 +128,7 @@ impl sql::Connection for Connection {
                 Err(NoSession::Denied(why)) => {
                     let why = format!("{why}; retrying every five minutes");
                     let until = Instant::now() + DENIED_PAUSE;
-                    set(Some(Pause {
+                    set(Some(LoginBackoff {
                         until,
                         why: why.clone(),
                     }));
@@ -152,7 +152,11 @@ impl sql::Connection for Connection {
         }
     }
 
-    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
+    async fn query(
+        &mut self,
+        query: &SqlQuery,
+        deadline: Instant,
+    ) -> Result<ResultSet, QueryError> {
         let gone =
             || QueryError::Connection("the driver could not process the response".to_owned());
         let (answer, answered) = oneshot::channel();
@@ -169,7 +173,7 @@ impl sql::Connection for Connection {
     }
 }
 
-fn log_in(source: &Source) -> Result<oracledb::Connection, NoSession> {
+fn log_in(source: &DataSource) -> Result<oracledb::Connection, NoSession> {
     install_tls_provider();
     let config = source
         .config()
@@ -198,7 +202,11 @@ fn serve(session: &oracledb::Connection, inbox: &mpsc::Receiver<Call>) {
     }
 }
 
-fn run(session: &oracledb::Connection, sql: &str, deadline: Instant) -> Result<Rows, QueryError> {
+fn run(
+    session: &oracledb::Connection,
+    sql: &str,
+    deadline: Instant,
+) -> Result<ResultSet, QueryError> {
     // When the call times out, the driver cancels the statement on the server.
     let limit = || {
         let left = deadline.checked_duration_since(Instant::now());
@@ -209,11 +217,11 @@ fn run(session: &oracledb::Connection, sql: &str, deadline: Instant) -> Result<R
     };
     limit()?;
     if sql == PING {
-        return session.ping().map(|()| Rows::default()).map_err(fault);
+        return session.ping().map(|()| ResultSet::default()).map_err(fault);
     }
     let cursor = session.query(sql, &[]).map_err(fault)?;
     let columns = cursor.columns().iter();
-    let mut rows = Rows {
+    let mut rows = ResultSet {
         columns: columns.map(|column| column.name().to_owned()).collect(),
         rows: Vec::new(),
     };

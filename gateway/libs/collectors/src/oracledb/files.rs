@@ -9,10 +9,10 @@ use std::{
 
 use syntax::SourceFile;
 
-use super::metric::{self, FileError, Metric};
+use super::metric::{self, FileError, MetricQuery};
 use crate::log_once::LogOnce;
 
-type Metrics = Vec<Arc<Metric>>;
+type Metrics = Vec<Arc<MetricQuery>>;
 
 static STANDARD: LazyLock<Metrics> = LazyLock::new(|| {
     let metrics = metric::from_toml(include_str!("standard.toml"));
@@ -21,22 +21,22 @@ static STANDARD: LazyLock<Metrics> = LazyLock::new(|| {
 
 /// The default and custom metrics files.
 #[derive(Debug)]
-pub(super) struct Files {
-    default: Option<File>,
-    custom: Vec<File>,
+pub(super) struct MetricsFiles {
+    default: Option<MetricsFile>,
+    custom: Vec<MetricsFile>,
 }
 
 #[derive(Debug)]
-struct File {
+struct MetricsFile {
     path: PathBuf,
     /// The last valid contents.
     last: Mutex<Option<(Vec<u8>, Metrics)>>,
     said: LogOnce,
 }
 
-impl Files {
+impl MetricsFiles {
     pub(super) fn new(default: Option<PathBuf>, custom: Vec<PathBuf>) -> Self {
-        let file = |path| File {
+        let file = |path| MetricsFile {
             path,
             last: Mutex::default(),
             said: LogOnce::default(),
@@ -66,7 +66,7 @@ impl Files {
     }
 }
 
-impl File {
+impl MetricsFile {
     async fn metrics(&self) -> Option<Metrics> {
         let read = tokio::fs::read(&self.path).await;
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);

@@ -12,8 +12,8 @@ use serde_json::Value;
 use syntax::parse_duration;
 
 use crate::{
-    page::{Labels, Page, number_label},
-    sql::{LogOnce, QueryError, Rows, number},
+    page::{ExpositionWriter, Labels, number_label},
+    sql::{LogOnce, QueryError, ResultSet, number},
 };
 
 /// A file of custom metrics cannot be used.
@@ -46,13 +46,13 @@ pub(super) enum ResultError {
 
 /// A query and its metrics.
 #[derive(Debug)]
-pub(super) struct Metric {
+pub(super) struct MetricQuery {
     pub(super) context: String,
     request: String,
     labels: Vec<String>,
     /// Column whose value ends the metric name, instead of the value column's name.
     name_column: Option<String>,
-    values: Vec<Column>,
+    values: Vec<ValueColumn>,
     may_be_empty: bool,
     databases: Option<Vec<String>>,
     pub(super) timeout: Option<Duration>,
@@ -62,7 +62,7 @@ pub(super) struct Metric {
 
 /// A value column.
 #[derive(Debug)]
-struct Column {
+struct ValueColumn {
     name: String,
     help: String,
     kind: MetricKind,
@@ -77,7 +77,7 @@ pub(super) struct SeenSeries(HashSet<(String, Vec<(String, String)>)>);
 /// An entry of a metrics file, with lowercase keys.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Entry {
+struct MetricEntry {
     context: String,
     request: String,
     labels: Vec<String>,
@@ -92,7 +92,7 @@ struct Entry {
 }
 
 /// Parses the `[[metric]]` tables of a TOML file.
-pub(super) fn from_toml(text: &str) -> Result<Vec<Arc<Metric>>, FileError> {
+pub(super) fn from_toml(text: &str) -> Result<Vec<Arc<MetricQuery>>, FileError> {
     let file = toml::from_str(text).map_err(|error: toml::de::Error| {
         let before = error.span().and_then(|span| text.get(..span.start));
         let line = before.unwrap_or_default().matches('\n').count() + 1;
@@ -105,12 +105,12 @@ pub(super) fn from_toml(text: &str) -> Result<Vec<Arc<Metric>>, FileError> {
 }
 
 /// Parses the `metrics` list of a YAML file.
-pub(super) fn from_yaml(text: &str) -> Result<Vec<Arc<Metric>>, FileError> {
+pub(super) fn from_yaml(text: &str) -> Result<Vec<Arc<MetricQuery>>, FileError> {
     let file = serde_saphyr::from_str(text).map_err(|error| FileError::Yaml(Box::new(error)))?;
     read(file, "metrics")
 }
 
-fn read(file: Value, list: &str) -> Result<Vec<Arc<Metric>>, FileError> {
+fn read(file: Value, list: &str) -> Result<Vec<Arc<MetricQuery>>, FileError> {
     let entries = match small_keys(file) {
         Value::Null => Vec::new(),
         Value::Object(file) if file.is_empty() => Vec::new(),
@@ -121,7 +121,7 @@ fn read(file: Value, list: &str) -> Result<Vec<Arc<Metric>>, FileError> {
     };
     let metric = |(at, entry): (usize, Value)| {
         let entry = serde_json::from_value(entry).map_err(|error| error.to_string());
-        let metric = entry.and_then(Metric::new).map(Arc::new);
+        let metric = entry.and_then(MetricQuery::new).map(Arc::new);
         metric.map_err(|why| FileError::Metric {
             number: at + 1,
             reason: why,
@@ -154,8 +154,8 @@ fn small_keys(value: Value) -> Value {
     }
 }
 
-impl Metric {
-    fn new(mut entry: Entry) -> Result<Self, String> {
+impl MetricQuery {
+    fn new(mut entry: MetricEntry) -> Result<Self, String> {
         if entry.request.trim().is_empty() || entry.metricsdesc.is_empty() {
             return Err("request and metricsdesc are required".to_owned());
         }
@@ -169,7 +169,7 @@ impl Metric {
         for (name, help) in entry.metricsdesc {
             let kind = entry.metricstype.get(&name).map(|kind| kind.to_lowercase());
             let buckets = entry.metricsbuckets.remove(&name);
-            values.push(Column::new(name, help, kind.as_deref(), buckets)?);
+            values.push(ValueColumn::new(name, help, kind.as_deref(), buckets)?);
         }
         let name_column = entry.fieldtoappend.to_lowercase();
         let mut labels: Vec<_> = entry.labels.iter().map(|one| one.to_lowercase()).collect();
@@ -217,10 +217,10 @@ impl Metric {
     /// Fails if there are no samples and `ignorezeroresult` is not set, or if a label conflicts.
     pub(super) fn write(
         &self,
-        rows: &Rows,
+        rows: &ResultSet,
         common: Labels,
         written: &mut SeenSeries,
-        page: &mut Page,
+        page: &mut ExpositionWriter,
     ) -> Result<(), ResultError> {
         let is_taken = |label: &&String| common.iter().any(|(name, _)| name == label);
         if let Some(label) = self.labels.iter().find(is_taken) {
@@ -278,7 +278,7 @@ impl Metric {
     }
 }
 
-impl Column {
+impl ValueColumn {
     fn new(
         name: String,
         help: String,
@@ -318,7 +318,7 @@ impl Column {
         labels: Labels,
         value: f64,
         column: impl Fn(&str) -> Option<f64>,
-        page: &mut Page,
+        page: &mut ExpositionWriter,
     ) {
         let mut part = |suffix, labels: Labels, value| {
             page.part(name, suffix, &self.help, self.kind, labels, value);

@@ -9,7 +9,7 @@ mod source;
 mod tests;
 mod tnsnames;
 
-pub use source::{Login, Source, SourceError};
+pub use source::{DataSource, LoginCredentials, SourceError};
 pub use tnsnames::AliasError;
 
 use std::{
@@ -24,19 +24,19 @@ use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
 use crate::{
-    page::Page,
-    sql::{ConnectError, LogOnce, PlannedQuery, Query, QueryResult, Server},
+    page::ExpositionWriter,
+    sql::{ConnectError, DatabaseServer, LogOnce, PlannedQuery, QueryResult, SqlQuery},
 };
-use connection::{Connection, Dialer};
-use files::Files;
-use metric::{Metric, SeenSeries};
+use connection::{OracleConnection, SessionDialer};
+use files::MetricsFiles;
+use metric::{MetricQuery, SeenSeries};
 
 const UP: &str = "oracledb_up";
 
 /// Options of the Oracle collector.
-pub struct Options {
+pub struct OracleOptions {
     /// The databases, with unique names.
-    pub databases: Vec<Database>,
+    pub databases: Vec<DatabaseConfig>,
     /// A metrics file that replaces the defaults.
     pub default_metrics: Option<PathBuf>,
     /// Files with additional metrics.
@@ -46,53 +46,53 @@ pub struct Options {
 }
 
 /// A database to collect from.
-pub struct Database {
+pub struct DatabaseConfig {
     /// Value of the `database` label.
     pub name: String,
     /// Additional labels for its metrics.
     pub labels: BTreeMap<String, String>,
     /// Its address and credentials.
-    pub source: Source,
+    pub source: DataSource,
 }
 
 /// The Oracle collector, which queries all databases concurrently.
 #[derive(Debug)]
-pub struct Oracle {
-    targets: Vec<Target>,
-    files: Files,
+pub struct OracleCollector {
+    targets: Vec<DatabaseTarget>,
+    files: MetricsFiles,
     query_timeout: Duration,
-    counts: Mutex<Counts>,
+    counts: Mutex<ScrapeCounts>,
     said: LogOnce,
 }
 
 #[derive(Debug)]
-struct Target {
+struct DatabaseTarget {
     name: String,
     labels: BTreeMap<String, String>,
-    server: Server<Connection>,
+    server: DatabaseServer<OracleConnection>,
 }
 
 #[derive(Debug, Default)]
-struct Counts {
+struct ScrapeCounts {
     scrapes: u64,
     /// By context and database.
     errors: BTreeMap<(String, String), u64>,
 }
 
 /// The query results of a database, or its login error.
-type DatabaseResults = Result<Vec<QueryResult<Arc<Metric>>>, ConnectError>;
+type DatabaseResults = Result<Vec<QueryResult<Arc<MetricQuery>>>, ConnectError>;
 
-impl Oracle {
+impl OracleCollector {
     /// Creates the collector.
-    pub fn new(options: Options) -> Self {
-        let target = |database: Database| Target {
+    pub fn new(options: OracleOptions) -> Self {
+        let target = |database: DatabaseConfig| DatabaseTarget {
             name: database.name,
             labels: database.labels,
-            server: Server::new(Dialer::new(database.source)),
+            server: DatabaseServer::new(SessionDialer::new(database.source)),
         };
         Self {
             targets: options.databases.into_iter().map(target).collect(),
-            files: Files::new(options.default_metrics, options.custom_metrics),
+            files: MetricsFiles::new(options.default_metrics, options.custom_metrics),
             query_timeout: options.query_timeout,
             counts: Mutex::default(),
             said: LogOnce::default(),
@@ -109,7 +109,7 @@ impl Oracle {
         });
         let looks = join_all(looks).await;
 
-        let mut page = Page::new(exposition);
+        let mut page = ExpositionWriter::new(exposition);
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let mut errors = 0;
         for (target, (answers, took)) in self.targets.iter().zip(looks) {
@@ -139,19 +139,19 @@ impl Oracle {
 
     async fn query_database(
         &self,
-        target: &Target,
-        metrics: &[Arc<Metric>],
+        target: &DatabaseTarget,
+        metrics: &[Arc<MetricQuery>],
         deadline: Instant,
     ) -> DatabaseResults {
         let wanted = metrics.iter().filter(|metric| metric.is_for(&target.name));
         let planned_queries = wanted.map(|metric| PlannedQuery {
             part: metric.clone(),
             name: metric.id(),
-            query: Query {
+            query: SqlQuery {
                 sql: metric.sql().to_owned(),
                 cache: metric.interval.unwrap_or_default(),
                 timeout: Some(metric.timeout.unwrap_or(self.query_timeout)),
-                ..Query::default()
+                ..SqlQuery::default()
             },
         });
         let planned_queries = planned_queries.collect();
@@ -165,10 +165,10 @@ impl Oracle {
     /// Writes the results of a database, and returns the number of failures.
     fn write_metrics(
         &self,
-        target: &Target,
+        target: &DatabaseTarget,
         answers: DatabaseResults,
-        counts: &mut Counts,
-        page: &mut Page,
+        counts: &mut ScrapeCounts,
+        page: &mut ExpositionWriter,
     ) -> u32 {
         let own = target.labels.iter().filter(|(name, _)| *name != "database");
         let own = own.map(|(name, value)| (&**name, &**value));
@@ -201,8 +201,8 @@ impl Oracle {
     }
 }
 
-impl Counts {
-    fn write_metrics(&self, page: &mut Page) {
+impl ScrapeCounts {
+    fn write_metrics(&self, page: &mut ExpositionWriter) {
         let name = "oracledb_exporter_scrapes_total";
         page.counter(name, "Number of scrapes.", &[], self.scrapes as f64);
         for ((context, database), errors) in &self.errors {

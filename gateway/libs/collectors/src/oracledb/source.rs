@@ -82,7 +82,7 @@ pub enum SourceError {
 
 /// Credentials to use if the connection string has none.
 #[derive(Clone, Copy, Debug)]
-pub struct Login<'a> {
+pub struct LoginCredentials<'a> {
     /// The username, optionally followed by `as sysdba`.
     pub user: &'a str,
     /// The user's password.
@@ -91,7 +91,7 @@ pub struct Login<'a> {
 
 /// A database's address and credentials.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Source {
+pub struct DataSource {
     /// The hosts, or a descriptor up to its first slash.
     place: String,
     /// A descriptor, or an alias from `tnsnames.ora`.
@@ -104,12 +104,12 @@ pub struct Source {
     ignored: Vec<String>,
 }
 
-impl Source {
+impl DataSource {
     /// Parses a connection string.
     ///
     /// # Errors
     /// Returns a message that continues after the argument's name.
-    pub fn parse(text: &str, login: Login) -> Result<Self, SourceError> {
+    pub fn parse(text: &str, login: LoginCredentials) -> Result<Self, SourceError> {
         let (user, password, rest) = split_login(text.trim(), login)?;
         let is_descriptor = rest.starts_with('(');
         let (rest, options) = if is_descriptor {
@@ -206,7 +206,7 @@ impl Source {
     }
 }
 
-impl fmt::Debug for Source {
+impl fmt::Debug for DataSource {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.place {
             "" => formatter.write_str("Oracle Database"),
@@ -217,7 +217,10 @@ impl fmt::Debug for Source {
 
 /// Splits off the username and password. They can contain unescaped characters that a URL forbids,
 /// as in `c##monitor`.
-fn split_login<'t>(text: &'t str, login: Login) -> Result<(String, String, &'t str), SourceError> {
+fn split_login<'t>(
+    text: &'t str,
+    login: LoginCredentials,
+) -> Result<(String, String, &'t str), SourceError> {
     let Some(rest) = text.strip_prefix(SCHEME) else {
         return Ok((login.user.to_owned(), login.password.to_owned(), text));
     };
@@ -341,11 +344,11 @@ fn plain(name: &str) -> Result<&str, SourceError> {
 mod tests {
     use super::*;
 
-    const NOBODY: Login = Login {
+    const NO_CREDENTIALS: LoginCredentials = LoginCredentials {
         user: "",
         password: "",
     };
-    const ME: Login = Login {
+    const ME: LoginCredentials = LoginCredentials {
         user: "me",
         password: "hunter2",
     };
@@ -357,7 +360,7 @@ mod tests {
             ("oracle://c##me:a#b%m?/@:@db:1521/S", "c##me", "a#b%m?/@:"),
             ("oracle://c%23%23me:x@db:1521/S\n", "c##me", "x"),
         ] {
-            let source = Source::parse(text, NOBODY).unwrap();
+            let source = DataSource::parse(text, NO_CREDENTIALS).unwrap();
             assert_eq!((&*source.user, source.password.expose()), (user, password));
             assert_eq!(source.place(), "db:1521");
         }
@@ -378,13 +381,16 @@ mod tests {
                 "(SERVICE_NAME=s)(SERVER=dedicated)(INSTANCE_NAME=one)",
             ),
         ] {
-            let source = Source::parse(text, ME).unwrap();
+            let source = DataSource::parse(text, ME).unwrap();
             let expected = format!("(DESCRIPTION=(ADDRESS_LIST={addresses})(CONNECT_DATA={data}))");
             assert_eq!(source.address, expected);
             assert!(source.config().is_ok(), "{text}");
-            assert_eq!(Source::parse(&expected, ME).unwrap().address, expected);
+            assert_eq!(DataSource::parse(&expected, ME).unwrap().address, expected);
         }
-        assert_eq!(Source::parse("shop_high", ME).unwrap().address, "shop_high");
+        assert_eq!(
+            DataSource::parse("shop_high", ME).unwrap().address,
+            "shop_high"
+        );
     }
 
     #[test]
@@ -398,7 +404,7 @@ mod tests {
             (descriptor, descriptor),
         ] {
             let text = format!("oracle://me:x@{address}?wallet_password=a@b&wallet=/w");
-            let source = Source::parse(&text, NOBODY).unwrap();
+            let source = DataSource::parse(&text, NO_CREDENTIALS).unwrap();
             assert_eq!(
                 (source.place(), source.wallet_password.expose()),
                 (place, "a@b")
@@ -409,17 +415,17 @@ mod tests {
             "(CONNECT_DATA",
             "(SECURITY=(MY_WALLET_DIRECTORY = \"/a b\" ))(CONNECT_DATA",
         );
-        let config = Source::parse(&text, ME).unwrap().config().unwrap();
+        let config = DataSource::parse(&text, ME).unwrap().config().unwrap();
         assert_eq!(config.wallet_location(), Some("/a b"));
     }
 
     #[test]
     fn parses_roles_and_lists_ignored_options() {
-        let source = Source::parse("db/s?as=sysdba&TRACE+FILE=x", ME).unwrap();
+        let source = DataSource::parse("db/s?as=sysdba&TRACE+FILE=x", ME).unwrap();
         assert_eq!(source.role, oracledb::AUTH_MODE_SYSDBA);
         assert_eq!(source.ignored(), ["trace_file"]);
         let user = "sys AS SYSASM";
-        let source = Source::parse("db/s", Login { user, ..ME }).unwrap();
+        let source = DataSource::parse("db/s", LoginCredentials { user, ..ME }).unwrap();
         assert_eq!(&*source.user, "sys");
         assert_eq!(source.role, oracledb::AUTH_MODE_SYSASM);
     }
@@ -428,9 +434,9 @@ mod tests {
     fn errors_do_not_reveal_password() {
         for (text, login, words) in [
             ("oracle://me:hunter2@db/s", ME, "must not begin"),
-            ("me/hunter2@db/s", NOBODY, "without oracle://"),
-            ("oracle://me:hunter2/s", NOBODY, "needs a user"),
-            ("db/s", NOBODY, "needs a user"),
+            ("me/hunter2@db/s", NO_CREDENTIALS, "without oracle://"),
+            ("oracle://me:hunter2/s", NO_CREDENTIALS, "needs a user"),
+            ("db/s", NO_CREDENTIALS, "needs a user"),
             ("db:1521", ME, "has no service"),
             (":1521/s", ME, "has no host"),
             ("db:x/s", ME, "invalid port"),
@@ -442,7 +448,7 @@ mod tests {
             ("db/s?as=hunter2", ME, "invalid role"),
             ("(DESCRIPTION=(hunter2", ME, "parentheses match"),
         ] {
-            let error = Source::parse(text, login).unwrap_err().to_string();
+            let error = DataSource::parse(text, login).unwrap_err().to_string();
             assert!(error.contains(words), "{text}: {error}");
             assert!(!error.contains("hunter2"), "{error}");
         }

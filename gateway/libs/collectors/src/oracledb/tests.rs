@@ -6,7 +6,7 @@ use std::fs;
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::sql::Rows;
+use crate::sql::ResultSet;
 
 fn samples(exposition: Exposition) -> Vec<String> {
     let text = exposition.finish();
@@ -14,10 +14,10 @@ fn samples(exposition: Exposition) -> Vec<String> {
     lines.map(str::to_owned).collect()
 }
 
-fn written(toml: &str, rows: &Rows) -> Result<Vec<String>, crate::BoxError> {
+fn written(toml: &str, rows: &ResultSet) -> Result<Vec<String>, crate::BoxError> {
     let metrics = metric::from_toml(&format!("[[metric]]\nrequest = 'q'\n{toml}"))?;
     let mut exposition = Exposition::new();
-    let mut page = Page::new(&mut exposition);
+    let mut page = ExpositionWriter::new(&mut exposition);
     let labels = [("database", "d")];
     metrics[0].write(rows, &labels, &mut SeenSeries::default(), &mut page)?;
     Ok(samples(exposition))
@@ -28,7 +28,7 @@ fn duplicate_rows_are_dropped() {
     let toml = "Context = 'c'\nLabels = ['Kind']\nMetricsDesc = { N = 'h' }";
     let rows = [&["a", "1.5"][..], &["a", "2"], &["-", "-"], &["b", "many"]];
     assert_eq!(
-        written(toml, &Rows::of(&["KIND", "N"], &rows)).unwrap(),
+        written(toml, &ResultSet::of(&["KIND", "N"], &rows)).unwrap(),
         [
             r#"oracledb_c_n{kind="a",database="d"} 1.5"#,
             r#"oracledb_c_n{kind="",database="d"} 0"#
@@ -45,7 +45,7 @@ fn fieldtoappend_ends_the_metric_name() {
         &["SQL*Net a-b\"}", "3"],
     ];
     assert_eq!(
-        written(toml, &Rows::of(&["NAME", "N"], &rows)).unwrap(),
+        written(toml, &ResultSet::of(&["NAME", "N"], &rows)).unwrap(),
         [
             r#"oracledb_parse_count_total{database="d"} 1"#,
             r#"oracledb_sqlnet_a_b__{database="d"} 3"#,
@@ -57,7 +57,7 @@ fn fieldtoappend_ends_the_metric_name() {
 #[test]
 fn histogram_buckets_are_sorted() {
     let toml = "metricsdesc.s = 'h'\nmetricstype.s = 'histogram'\nmetricsbuckets.s = { a = '20', b = 0.5 }";
-    let rows = Rows::of(&["S", "COUNT", "A", "B"], &[&["70", "9", "8", "1"]]);
+    let rows = ResultSet::of(&["S", "COUNT", "A", "B"], &[&["70", "9", "8", "1"]]);
     assert_eq!(
         written(toml, &rows).unwrap(),
         [
@@ -72,7 +72,7 @@ fn histogram_buckets_are_sorted() {
 
 #[test]
 fn invalid_definitions_are_reported() {
-    let (none, one) = (Rows::of(&["N"], &[]), Rows::of(&["M"], &[&["1"]]));
+    let (none, one) = (ResultSet::of(&["N"], &[]), ResultSet::of(&["M"], &[&["1"]]));
     for (toml, rows, words) in [
         ("", &none, "metric number 1: request and metricsdesc"),
         ("= 1", &none, "line 3"),
@@ -102,8 +102,8 @@ async fn files_override_and_invalid_file_keeps_last_contents() {
     fs::write(&toml, wide).unwrap();
     let text = "metrics:\n- {context: b, request: more, metricsdesc: {n: h}, databases: [one]}";
     fs::write(&yaml, text).unwrap();
-    let files = Files::new(Some(absent.clone()), vec![toml.clone(), absent, yaml]);
-    let usual = Files::new(None, Vec::new()).metrics().await.len();
+    let files = MetricsFiles::new(Some(absent.clone()), vec![toml.clone(), absent, yaml]);
+    let usual = MetricsFiles::new(None, Vec::new()).metrics().await.len();
     for next in ["[[broken", "metrics = 1", ""] {
         let metrics = files.metrics().await;
         let [.., mine, more] = &metrics[..] else {
@@ -122,15 +122,15 @@ async fn files_override_and_invalid_file_keeps_last_contents() {
 async fn hung_listener_is_down_and_retried_every_minute() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let text = format!("oracle://me:x@{}/s", listener.local_addr().unwrap());
-    let nobody = Login {
+    let nobody = LoginCredentials {
         user: "",
         password: "",
     };
-    let oracle = Oracle::new(Options {
-        databases: vec![Database {
+    let oracle = OracleCollector::new(OracleOptions {
+        databases: vec![DatabaseConfig {
             name: "d".to_owned(),
             labels: [("site".to_owned(), "a".to_owned())].into(),
-            source: Source::parse(&text, nobody).unwrap(),
+            source: DataSource::parse(&text, nobody).unwrap(),
         }],
         default_metrics: None,
         custom_metrics: Vec::new(),

@@ -1,7 +1,7 @@
 //! Metric definitions of the optional collectors, which run on the first data source.
 
 use super::relations::RELATIONS;
-use crate::sql::{TABLE, Table, counter, gauge, histogram};
+use crate::sql::{MetricQuery, TABLE, counter, gauge, histogram};
 
 /// The default collectors, sorted by name.
 pub(super) const DEFAULT: &[&str] = &[
@@ -19,13 +19,13 @@ pub(super) const DEFAULT: &[&str] = &[
 ];
 
 /// The definitions of all collectors.
-pub(super) fn tables() -> impl Iterator<Item = &'static Table> {
+pub(super) fn tables() -> impl Iterator<Item = &'static MetricQuery> {
     COLLECTORS.iter().chain(RELATIONS)
 }
 
 /// Definitions that are not about individual tables, ordered by collector.
-pub(super) const COLLECTORS: &[Table] = &[
-    Table {
+pub(super) const COLLECTORS: &[MetricQuery] = &[
+    MetricQuery {
         collector: "buffercache_summary",
         prefixes: &["pg_buffercache_summary_"],
         metrics: &[
@@ -42,7 +42,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         since: [16, 0, 0],
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "database",
         prefixes: &["pg_database_"],
         labels: &[("datname", "datname")],
@@ -62,7 +62,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         from: "pg_database WHERE datname <> ALL (ARRAY[{excluded_databases}]::text[])",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "database_wraparound",
         prefixes: &["pg_database_wraparound_"],
         labels: &[("datname", "datname")],
@@ -81,7 +81,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         from: "pg_database WHERE datallowconn",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "locks",
         prefixes: &["pg_locks_"],
         labels: &[("datname", "d.datname"), ("mode", "m.mode")],
@@ -95,7 +95,7 @@ pub(super) const COLLECTORS: &[Table] = &[
             ) l ON l.database = d.oid AND l.mode = m.mode",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "long_running_transactions",
         prefixes: &["pg_long_running_transactions"],
         metrics: &[
@@ -111,7 +111,7 @@ pub(super) const COLLECTORS: &[Table] = &[
                 AND pid <> pg_backend_pid() AND query NOT LIKE 'autovacuum:%'",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "postmaster",
         prefixes: &["pg_postmaster_"],
         metrics: &[gauge(
@@ -121,7 +121,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         .of("extract(epoch FROM pg_postmaster_start_time())")],
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "process_idle",
         prefixes: &["pg_process_idle_"],
         labels: &[
@@ -144,7 +144,7 @@ pub(super) const COLLECTORS: &[Table] = &[
             GROUP BY state, application_name, le ORDER BY state, application_name, le",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "process_idle",
         prefixes: &["pg_process_idle_"],
         labels: &[("state", "state"), ("application_name", "application_name")],
@@ -156,7 +156,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         from: "pg_stat_activity WHERE state LIKE 'idle%' AND pid <> pg_backend_pid() GROUP BY 1, 2",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "replication",
         prefixes: &["pg_replication_"],
         metrics: &[
@@ -178,7 +178,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         ],
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "replication_slot",
         prefixes: &["pg_replication_slot_", "pg_replication_slots_"],
         labels: &[("slot_name", "slot_name"), ("slot_type", "slot_type")],
@@ -207,7 +207,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         from: "pg_replication_slots",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "replication_slot",
         prefixes: &["pg_replication_slot_", "pg_replication_slots_"],
         labels: &[
@@ -220,7 +220,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         since: [13, 0, 0],
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "roles",
         prefixes: &["pg_roles_"],
         labels: &[("rolname", "rolname")],
@@ -232,7 +232,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         from: "pg_roles",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "stat_activity_autovacuum",
         prefixes: &["pg_stat_activity_autovacuum_"],
         labels: &[("relname", "split_part(query, '.', 2)")],
@@ -246,7 +246,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         from: "pg_stat_activity WHERE query LIKE 'autovacuum:%' GROUP BY 1",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "stat_bgwriter",
         prefixes: &["pg_stat_bgwriter_"],
         metrics: &[
@@ -303,7 +303,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         from: "pg_stat_bgwriter",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "stat_checkpointer",
         prefixes: &["pg_stat_checkpointer_"],
         metrics: &[
@@ -335,7 +335,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         since: [17, 0, 0],
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "stat_database",
         prefixes: &["pg_stat_database_"],
         labels: &[("datid", "datid"), ("datname", "datname")],
@@ -374,7 +374,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         from: "pg_stat_database WHERE datname IS NOT NULL",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "stat_statements",
         prefixes: &["pg_stat_statements_"],
         labels: &[
@@ -402,8 +402,8 @@ pub(super) const COLLECTORS: &[Table] = &[
             WHERE {statements} GROUP BY 1, 2, 3 ORDER BY sum(s.{time}) DESC LIMIT {limit}",
         ..TABLE
     },
-    Table {
-        collector: STATEMENT_TEXTS,
+    MetricQuery {
+        collector: STATEMENT_QUERIES,
         prefixes: &["pg_stat_statements_"],
         labels: &[
             ("queryid", "s.queryid"),
@@ -414,7 +414,7 @@ pub(super) const COLLECTORS: &[Table] = &[
             WHERE {statements} GROUP BY 1 ORDER BY sum(s.{time}) DESC LIMIT {limit}",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "stat_wal_receiver",
         prefixes: &["pg_stat_wal_receiver_"],
         labels: &[
@@ -469,7 +469,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         from: "pg_stat_wal_receiver WHERE slot_name IS NOT NULL AND conninfo LIKE '%host=%'",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "wal",
         prefixes: &["pg_wal_"],
         metrics: &[
@@ -481,7 +481,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         from: "pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "xlog_location",
         prefixes: &["pg_xlog_location_"],
         metrics: &[gauge("bytes", "Current WAL position, in bytes.").of(
@@ -495,20 +495,20 @@ pub(super) const COLLECTORS: &[Table] = &[
 ];
 
 /// The optional statement text part of `stat_statements`.
-pub(super) const STATEMENT_TEXTS: &str = "stat_statements.include_query";
+pub(super) const STATEMENT_QUERIES: &str = "stat_statements.include_query";
 
 #[cfg(test)]
 mod tests {
     use protos::prometheus::exposition::Exposition;
 
     use super::*;
-    use crate::sql::Rows;
+    use crate::sql::ResultSet;
 
     #[test]
     fn vacuum_without_start_time_is_skipped() {
         let vacuums = tables().find(|table| table.collector == "stat_activity_autovacuum");
         let mut page = Exposition::new();
-        let rows = Rows::of(&[], &[&["orders", "-"], &["customers", "5"]]);
+        let rows = ResultSet::of(&[], &[&["orders", "-"], &["customers", "5"]]);
         vacuums.unwrap().write([15, 0, 0], &rows, &[], &mut page);
         let text = page.finish();
         let sample = "pg_stat_activity_autovacuum_timestamp_seconds{relname=\"customers\"} 5\n";

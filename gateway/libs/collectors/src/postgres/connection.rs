@@ -9,8 +9,8 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::{source::Source, tls};
-use crate::sql::{self, ConnectError, Query, QueryError, Rows, Version};
+use super::{source::DataSource, tls};
+use crate::sql::{self, ConnectError, QueryError, ResultSet, SqlQuery, Version};
 
 /// Timeout for a cancel request.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ enum LoginError {
 }
 
 /// A connection. Dropping a query in progress cancels it on the server.
-pub(crate) struct Connection {
+pub(crate) struct PostgresConnection {
     client: Client,
     tls: MakeRustlsConnect,
     /// The result of `SELECT version()`.
@@ -42,17 +42,21 @@ pub(crate) struct Connection {
     pub version: Version,
 }
 
-impl sql::Connection for Connection {
-    type Source = Source;
+impl sql::SqlConnection for PostgresConnection {
+    type Source = DataSource;
 
-    async fn open(source: &Source, deadline: Instant) -> Result<Self, ConnectError> {
+    async fn open(source: &DataSource, deadline: Instant) -> Result<Self, ConnectError> {
         let opened = timeout_at(deadline, Self::log_in(source)).await;
         opened
             .map_err(|_| ConnectError::Timeout)?
             .map_err(ConnectError::failed)
     }
 
-    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
+    async fn query(
+        &mut self,
+        query: &SqlQuery,
+        deadline: Instant,
+    ) -> Result<ResultSet, QueryError> {
         if !query.is_foreign {
             return self.ending(deadline, self.rows(&query.sql)).await;
         }
@@ -78,8 +82,8 @@ impl sql::Connection for Connection {
     }
 }
 
-impl Connection {
-    async fn log_in(source: &Source) -> Result<Self, LoginError> {
+impl PostgresConnection {
+    async fn log_in(source: &DataSource) -> Result<Self, LoginError> {
         let source = source.completed();
         let mut config = source.config(&|path| std::fs::read_to_string(path).ok())?;
         let tls = tls::connector(&source.tls())?;
@@ -115,8 +119,8 @@ impl Connection {
         Ok(new)
     }
 
-    async fn rows(&self, sql: &str) -> Result<Rows, Error> {
-        let mut rows = Rows::default();
+    async fn rows(&self, sql: &str) -> Result<ResultSet, Error> {
+        let mut rows = ResultSet::default();
         for message in self.client.simple_query(sql).await? {
             match message {
                 SimpleQueryMessage::RowDescription(columns) => {
@@ -140,7 +144,7 @@ impl Connection {
         deadline: Instant,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, QueryError> {
-        let mut running = Running {
+        let mut running = CancelGuard {
             cancel: Some((self.client.cancel_token(), self.tls.clone())),
         };
         let Ok(result) = timeout_at(deadline, work).await else {
@@ -155,11 +159,11 @@ impl Connection {
 }
 
 /// Cancels a query when dropped, which would otherwise keep running on the server.
-struct Running {
+struct CancelGuard {
     cancel: Option<(CancelToken, MakeRustlsConnect)>,
 }
 
-impl Drop for Running {
+impl Drop for CancelGuard {
     fn drop(&mut self) {
         let Some((token, tls)) = self.cancel.take() else {
             return;
@@ -286,8 +290,13 @@ mod tests {
                 reject(stream, length, "encrypted").await;
             }
         });
-        let source = Source::parse(&format!("postgres://u:p@{address}/db?sslmode={mode}")).unwrap();
-        Connection::log_in(&source).await.err().unwrap().to_string()
+        let source =
+            DataSource::parse(&format!("postgres://u:p@{address}/db?sslmode={mode}")).unwrap();
+        PostgresConnection::log_in(&source)
+            .await
+            .err()
+            .unwrap()
+            .to_string()
     }
 
     #[tokio::test]

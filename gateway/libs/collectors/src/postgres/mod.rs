@@ -28,20 +28,20 @@ use protos::prometheus::exposition::Exposition;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
-pub(crate) use self::connection::Connection;
-pub use self::source::{Source, SourceError};
+pub(crate) use self::connection::PostgresConnection;
+pub use self::source::{DataSource, SourceError};
 use self::{
-    collectors::{DEFAULT, STATEMENT_TEXTS},
-    plan::Part,
+    collectors::{DEFAULT, STATEMENT_QUERIES},
+    plan::QueryPurpose,
     queries::CustomQuery,
 };
 use crate::{
-    page::Page,
+    page::ExpositionWriter,
     sql::{self, LogOnce, Version},
 };
 
-type Server = sql::Server<Connection>;
-type QueryResult = sql::QueryResult<Part>;
+type Server = sql::DatabaseServer<PostgresConnection>;
+type QueryResult = sql::QueryResult<QueryPurpose>;
 
 /// Timeout for a whole collection, just below the default scrape timeout of ten seconds.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(9);
@@ -61,9 +61,9 @@ const OTHER_NAMES: [(&str, &str); 5] = [
 
 /// Options of the PostgreSQL collector.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+pub struct PostgresOptions {
     /// The data sources. The optional collectors run only on the first.
-    pub sources: Vec<Source>,
+    pub sources: Vec<DataSource>,
     /// The enabled collectors.
     pub collectors: BTreeSet<&'static str>,
     /// Whether to collect the built-in metrics in addition to custom queries.
@@ -79,12 +79,12 @@ pub struct Options {
     /// Databases to exclude.
     pub excluded_databases: Vec<String>,
     /// Options of the `stat_statements` collector.
-    pub statements: Statements,
+    pub statements: StatStatementsOptions,
 }
 
 /// Options of the `stat_statements` collector.
 #[derive(Clone, Debug)]
-pub struct Statements {
+pub struct StatStatementsOptions {
     /// Whether to expose statement texts.
     pub texts: bool,
     /// Maximum length of a statement text, in characters.
@@ -97,7 +97,7 @@ pub struct Statements {
     pub excluded_users: Vec<String>,
 }
 
-impl Default for Statements {
+impl Default for StatStatementsOptions {
     fn default() -> Self {
         Self {
             texts: false,
@@ -112,7 +112,7 @@ impl Default for Statements {
 /// Resolves a collector name. Returns an empty name for a collector that is always enabled.
 pub fn collector(name: &str) -> Option<&'static str> {
     let mut names = collectors::tables().map(|table| table.collector);
-    let table = names.find(|known| *known == name && name != STATEMENT_TEXTS);
+    let table = names.find(|known| *known == name && name != STATEMENT_QUERIES);
     let other = OTHER_NAMES.iter().find(|(known, _)| *known == name);
     table.or(other.map(|(_, collector)| *collector))
 }
@@ -124,22 +124,22 @@ pub fn default_collectors() -> impl Iterator<Item = &'static str> {
 
 /// The PostgreSQL collector.
 #[derive(Debug)]
-pub struct Postgres {
-    options: Options,
+pub struct PostgresCollector {
+    options: PostgresOptions,
     servers: Vec<Server>,
     scrapes: AtomicU64,
-    file: Mutex<File>,
+    file: Mutex<QueriesFile>,
     said: LogOnce,
 }
 
 /// The most recently loaded custom queries file.
 #[derive(Clone, Debug)]
-struct File {
+struct QueriesFile {
     hash: String,
     queries: Result<Arc<[CustomQuery]>, Arc<queries::QueriesError>>,
 }
 
-impl Default for File {
+impl Default for QueriesFile {
     fn default() -> Self {
         Self {
             hash: String::new(),
@@ -148,9 +148,9 @@ impl Default for File {
     }
 }
 
-impl Postgres {
+impl PostgresCollector {
     /// Creates the collector. It connects on first use.
-    pub fn new(options: Options) -> Self {
+    pub fn new(options: PostgresOptions) -> Self {
         Self {
             servers: options.sources.iter().cloned().map(Server::new).collect(),
             options,
@@ -167,7 +167,7 @@ impl Postgres {
         let file = self.read().await;
         let queries = file.queries.clone().unwrap_or_default();
         let looks = self.servers.iter().enumerate().map(async |(at, server)| {
-            let plan = |connection: &Connection| {
+            let plan = |connection: &PostgresConnection| {
                 let about = (connection.banner.clone(), connection.version);
                 (about, self.plan(at, connection.version, &queries))
             };
@@ -194,7 +194,7 @@ impl Postgres {
             self.write_collector_status(answers, page);
         }
         if let Some(path) = &self.options.queries {
-            Page::new(page).gauge(
+            ExpositionWriter::new(page).gauge(
                 "pg_exporter_user_queries_load_error",
                 "Whether loading the custom queries file failed.",
                 &[
@@ -225,22 +225,29 @@ impl Postgres {
                 ("version", banner),
                 ("short_version", &short),
             ];
-            Page::new(page).untyped("pg_static", "Version of the server.", &labels, 1.0);
+            ExpositionWriter::new(page).untyped(
+                "pg_static",
+                "Version of the server.",
+                &labels,
+                1.0,
+            );
         }
         let mut has_error = false;
         for answer in answers {
             let part = format!("{} of {server:?}", answer.name);
             self.said.failed(&part, answer.result.as_ref().err());
             let Ok(rows) = &answer.result else {
-                has_error |= !matches!(answer.part, Part::Collector(_));
+                has_error |= !matches!(answer.part, QueryPurpose::Collector(_));
                 continue;
             };
             match &answer.part {
-                Part::Server(table) => table.write(*version, rows, &[("server", &name)], page),
-                Part::Settings => settings::write(rows, &name, page),
-                Part::Collector(table) => table.write(*version, rows, &[], page),
-                Part::Databases => {}
-                Part::Own(query) => query.write(rows, &name, seen, page),
+                QueryPurpose::Server(table) => {
+                    table.write(*version, rows, &[("server", &name)], page)
+                }
+                QueryPurpose::Settings => settings::write(rows, &name, page),
+                QueryPurpose::Collector(table) => table.write(*version, rows, &[], page),
+                QueryPurpose::Databases => {}
+                QueryPurpose::Own(query) => query.write(rows, &name, seen, page),
             }
         }
         has_error
@@ -255,7 +262,7 @@ impl Postgres {
     ) {
         let scrapes = self.scrapes.fetch_add(1, Ordering::Relaxed) + 1;
         let flag = |is: bool| f64::from(u8::from(is));
-        let mut page = Page::new(page);
+        let mut page = ExpositionWriter::new(page);
         page.gauge(
             "pg_up",
             "Whether logging in to a server succeeded.",
@@ -283,9 +290,9 @@ impl Postgres {
     }
 
     /// Loads the custom queries, reparsing the file if it changed.
-    async fn read(&self) -> File {
+    async fn read(&self) -> QueriesFile {
         let Some(path) = &self.options.queries else {
-            return File::default();
+            return QueriesFile::default();
         };
         let read = tokio::fs::read_to_string(path).await;
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
@@ -297,11 +304,11 @@ impl Postgres {
                     .collect();
                 if hash != file.hash {
                     let queries = queries::parse(&text).map(Arc::from).map_err(Arc::new);
-                    *file = File { hash, queries };
+                    *file = QueriesFile { hash, queries };
                 }
             }
             Err(error) => {
-                *file = File {
+                *file = QueriesFile {
                     hash: String::new(),
                     queries: Err(Arc::new(queries::QueriesError::Read(error))),
                 }
@@ -326,7 +333,7 @@ impl Postgres {
         let everywhere: Vec<CustomQuery> = everywhere.cloned().collect();
         let found = answers
             .iter()
-            .find(|answer| matches!(answer.part, Part::Databases));
+            .find(|answer| matches!(answer.part, QueryPurpose::Databases));
         let Some(Ok(found)) = found
             .map(|answer| &answer.result)
             .filter(|_| !everywhere.is_empty())
@@ -345,7 +352,7 @@ impl Postgres {
             let other = Server::new(server.source.database(name));
             let everywhere = &everywhere;
             async move {
-                let plan = |connection: &Connection| {
+                let plan = |connection: &PostgresConnection| {
                     ((), plan::own(everywhere, connection.version).collect())
                 };
                 let run_queries = other.run_queries(plan, deadline).await;
@@ -374,11 +381,11 @@ impl Postgres {
         let mut collectors: BTreeMap<&str, (bool, Duration)> =
             chosen.map(|name| (*name, (true, Duration::ZERO))).collect();
         for answer in answers {
-            let Part::Collector(table) = &answer.part else {
+            let QueryPurpose::Collector(table) = &answer.part else {
                 continue;
             };
             let name = match table.collector {
-                STATEMENT_TEXTS => "stat_statements",
+                STATEMENT_QUERIES => "stat_statements",
                 name => name,
             };
             if let Some((is_good, took)) = collectors.get_mut(name) {
@@ -386,7 +393,7 @@ impl Postgres {
                 *took += answer.took;
             }
         }
-        let mut page = Page::new(page);
+        let mut page = ExpositionWriter::new(page);
         for (collector, (is_good, took)) in collectors {
             let labels = [("collector", collector)];
             page.gauge(

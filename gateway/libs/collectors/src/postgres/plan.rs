@@ -1,30 +1,30 @@
 //! Selects the queries to run on each server.
 
 use super::{
-    Postgres,
-    collectors::{self, STATEMENT_TEXTS},
+    PostgresCollector,
+    collectors::{self, STATEMENT_QUERIES},
     queries::CustomQuery,
     settings,
     tables::SERVER,
 };
-use crate::sql::{PlannedQuery, Query, Table, Version, quoted};
+use crate::sql::{MetricQuery, PlannedQuery, SqlQuery, Version, quoted};
 
 /// The purpose of a query.
 #[derive(Debug)]
-pub(super) enum Part {
+pub(super) enum QueryPurpose {
     /// Metrics that are collected from every data source.
-    Server(&'static Table),
+    Server(&'static MetricQuery),
     Settings,
-    Collector(&'static Table),
+    Collector(&'static MetricQuery),
     /// Lists the other databases.
     Databases,
     Own(CustomQuery),
 }
 
-fn planned_query(part: Part, name: &str, sql: String) -> PlannedQuery<Part> {
-    let query = Query {
+fn planned_query(part: QueryPurpose, name: &str, sql: String) -> PlannedQuery<QueryPurpose> {
+    let query = SqlQuery {
         sql,
-        ..Query::default()
+        ..SqlQuery::default()
     };
     PlannedQuery {
         part,
@@ -33,14 +33,14 @@ fn planned_query(part: Part, name: &str, sql: String) -> PlannedQuery<Part> {
     }
 }
 
-impl Postgres {
+impl PostgresCollector {
     /// Returns the queries for the data source at index `at`.
     pub(super) fn plan(
         &self,
         at: usize,
         version: Version,
         queries: &[CustomQuery],
-    ) -> Vec<PlannedQuery<Part>> {
+    ) -> Vec<PlannedQuery<QueryPurpose>> {
         let mut planned_queries = Vec::new();
         // Several data sources can share a server, whose metrics are collected once.
         let name = self.servers[at].source.server();
@@ -53,7 +53,7 @@ impl Postgres {
                 let name = table.prefixes[0].trim_end_matches('_');
                 if !is_replaced(name) {
                     planned_queries.push(planned_query(
-                        Part::Server(table),
+                        QueryPurpose::Server(table),
                         name,
                         table.query(version, &[]),
                     ));
@@ -61,7 +61,7 @@ impl Postgres {
             }
             if self.options.settings {
                 planned_queries.push(planned_query(
-                    Part::Settings,
+                    QueryPurpose::Settings,
                     "pg_settings",
                     settings::QUERY.to_owned(),
                 ));
@@ -70,7 +70,7 @@ impl Postgres {
         if self.options.defaults && at == 0 {
             let values = self.values(version);
             let is_chosen = |collector| match collector {
-                STATEMENT_TEXTS => {
+                STATEMENT_QUERIES => {
                     self.options.statements.texts
                         && self.options.collectors.contains("stat_statements")
                 }
@@ -80,7 +80,7 @@ impl Postgres {
                 if table.is_in(version) {
                     let sql = table.query(version, &values);
                     planned_queries.push(planned_query(
-                        Part::Collector(table),
+                        QueryPurpose::Collector(table),
                         table.collector,
                         sql,
                     ));
@@ -91,7 +91,7 @@ impl Postgres {
             let others = "SELECT datname FROM pg_database
                 WHERE datallowconn AND NOT datistemplate AND datname <> current_database()";
             planned_queries.push(planned_query(
-                Part::Databases,
+                QueryPurpose::Databases,
                 "pg_database",
                 others.to_owned(),
             ));
@@ -141,12 +141,12 @@ impl Postgres {
 pub(super) fn own(
     queries: &[CustomQuery],
     version: Version,
-) -> impl Iterator<Item = PlannedQuery<Part>> {
+) -> impl Iterator<Item = PlannedQuery<QueryPurpose>> {
     let queries = queries.iter().filter(move |query| query.is_for(version));
     queries.map(|query| PlannedQuery {
-        part: Part::Own(query.clone()),
+        part: QueryPurpose::Own(query.clone()),
         name: query.name.clone(),
-        query: Query {
+        query: SqlQuery {
             sql: query.sql.clone(),
             is_foreign: true,
             cache: query.cache,

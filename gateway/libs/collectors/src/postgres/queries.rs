@@ -8,7 +8,7 @@ use std::{
 use protos::prometheus::{MetricKind, exposition::Exposition};
 use serde::Deserialize;
 
-use crate::sql::{self, Rows, Version, number};
+use crate::sql::{self, ResultSet, Version, number};
 
 /// The custom queries file cannot be used. The message follows the file's name.
 #[derive(Debug, thiserror::Error)]
@@ -43,20 +43,20 @@ pub(super) struct CustomQuery {
     /// How long a result is cached.
     pub cache: Duration,
     versions: Vec<Vec<Bound>>,
-    columns: BTreeMap<String, Column>,
+    columns: BTreeMap<String, ColumnMapping>,
 }
 
 /// One condition on a version, such as `>=10.0.0`.
 type Bound = (String, Version);
 
 #[derive(Clone, Debug, PartialEq)]
-struct Column {
-    usage: Usage,
+struct ColumnMapping {
+    usage: ColumnUsage,
     help: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Usage {
+enum ColumnUsage {
     Discard,
     Label,
     /// A metric type and a suffix for the metric name.
@@ -67,11 +67,11 @@ enum Usage {
 }
 
 #[derive(Deserialize)]
-struct Entry {
+struct QueryEntry {
     #[serde(default)]
     query: String,
     #[serde(default)]
-    metrics: Vec<BTreeMap<String, Described>>,
+    metrics: Vec<BTreeMap<String, ColumnConfig>>,
     #[serde(default)]
     master: bool,
     #[serde(default)]
@@ -81,7 +81,7 @@ struct Entry {
 }
 
 #[derive(Deserialize)]
-struct Described {
+struct ColumnConfig {
     #[serde(default)]
     usage: String,
     #[serde(default)]
@@ -93,20 +93,21 @@ struct Described {
 /// # Errors
 /// Fails on invalid YAML, an unknown usage or an invalid version range.
 pub(super) fn parse(text: &str) -> Result<Vec<CustomQuery>, QueriesError> {
-    let entries: BTreeMap<String, Entry> =
+    let entries: BTreeMap<String, QueryEntry> =
         serde_saphyr::from_str(text).map_err(|error| QueriesError::Yaml(Box::new(error)))?;
     entries
         .into_iter()
         .map(|(name, entry)| {
             let mut columns = BTreeMap::new();
             for (column, described) in entry.metrics.into_iter().flatten() {
-                let usage = Usage::named(&described.usage).ok_or_else(|| QueriesError::Usage {
-                    usage: described.usage.clone(),
-                    name: name.clone(),
-                    column: column.clone(),
-                })?;
+                let usage =
+                    ColumnUsage::named(&described.usage).ok_or_else(|| QueriesError::Usage {
+                        usage: described.usage.clone(),
+                        name: name.clone(),
+                        column: column.clone(),
+                    })?;
                 let help = described.description.unwrap_or_default();
-                columns.insert(column, Column { usage, help });
+                columns.insert(column, ColumnMapping { usage, help });
             }
             let versions =
                 versions(&entry.runonserver).ok_or_else(|| QueriesError::Versions(name.clone()))?;
@@ -122,7 +123,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<CustomQuery>, QueriesError> {
         .collect()
 }
 
-impl Usage {
+impl ColumnUsage {
     fn named(name: &str) -> Option<Self> {
         Some(match name {
             "DISCARD" => Self::Discard,
@@ -177,7 +178,7 @@ impl CustomQuery {
     /// one.
     pub(super) fn write(
         &self,
-        rows: &Rows,
+        rows: &ResultSet,
         server: &str,
         seen: &mut HashSet<String>,
         page: &mut Exposition,
@@ -188,7 +189,7 @@ impl CustomQuery {
             let labels: Vec<(&str, &str)> = self
                 .columns
                 .iter()
-                .filter(|(_, column)| column.usage == Usage::Label)
+                .filter(|(_, column)| column.usage == ColumnUsage::Label)
                 .map(|(name, _)| (name.as_str(), value(name).unwrap_or_default()))
                 .chain([("server", server)])
                 .collect();
@@ -198,7 +199,9 @@ impl CustomQuery {
                 let number = text.as_deref().map_or(Some(f64::NAN), number);
                 let column = self.columns.get(name);
                 let usage = column.map(|column| column.usage);
-                if matches!(usage, Some(Usage::Discard | Usage::Label)) || self.is_part(name) {
+                if matches!(usage, Some(ColumnUsage::Discard | ColumnUsage::Label))
+                    || self.is_part(name)
+                {
                     continue;
                 }
                 if !seen.insert(format!("{metric}{labels:?}")) {
@@ -208,7 +211,7 @@ impl CustomQuery {
                     .map(|column| column.help.as_str())
                     .unwrap_or_default();
                 match (usage, number) {
-                    (Some(Usage::Histogram), _) => {
+                    (Some(ColumnUsage::Histogram), _) => {
                         let part = |suffix| value(&format!("{name}{suffix}"));
                         let buckets = text.as_deref().zip(part("_bucket"));
                         histogram(
@@ -220,11 +223,11 @@ impl CustomQuery {
                             [part("_sum"), part("_count")],
                         );
                     }
-                    (Some(Usage::Number(kind, suffix)), Some(number)) => {
+                    (Some(ColumnUsage::Number(kind, suffix)), Some(number)) => {
                         let metric = format!("{metric}{suffix}");
                         page.family(&metric, help, kind).sample("", &labels, number);
                     }
-                    (Some(Usage::Duration), _) => {
+                    (Some(ColumnUsage::Duration), _) => {
                         let Some(duration) = text.as_deref().and_then(milliseconds) else {
                             continue;
                         };
@@ -249,7 +252,7 @@ impl CustomQuery {
             let whole = name
                 .strip_suffix(suffix)
                 .and_then(|name| self.columns.get(name));
-            whole.is_some_and(|column| column.usage == Usage::Histogram)
+            whole.is_some_and(|column| column.usage == ColumnUsage::Histogram)
         })
     }
 }
@@ -361,7 +364,7 @@ pg_jobs:
             "age_count",
             "more",
         ];
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &columns,
             &[
                 &["mail", "3", "{1,5}", "{2,3}", "4.5", "4", "true"],

@@ -1,6 +1,6 @@
 //! Metric definitions for the tables and indexes of the first data source's database.
 
-use crate::sql::{TABLE, Table, counter, gauge};
+use crate::sql::{MetricQuery, TABLE, counter, gauge};
 
 const OF_A_TABLE: &[(&str, &str)] = &[
     ("datname", "current_database()"),
@@ -13,8 +13,8 @@ const RELATION: &str = "CASE WHEN v.datname = current_database() THEN v.relid::r
     ELSE v.relid::text END";
 
 /// Ordered by collector.
-pub(super) const RELATIONS: &[Table] = &[
-    Table {
+pub(super) const RELATIONS: &[MetricQuery] = &[
+    MetricQuery {
         collector: "stat_progress_vacuum",
         prefixes: &["pg_stat_progress_vacuum_"],
         labels: &[
@@ -30,7 +30,7 @@ pub(super) const RELATIONS: &[Table] = &[
                 ('performing final cleanup')) p (phase)",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "stat_progress_vacuum",
         prefixes: &["pg_stat_progress_vacuum_"],
         labels: &[("datname", "v.datname"), ("relname", RELATION)],
@@ -65,7 +65,7 @@ pub(super) const RELATIONS: &[Table] = &[
         from: "pg_stat_progress_vacuum v",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "stat_user_tables",
         prefixes: &["pg_stat_user_tables_"],
         labels: OF_A_TABLE,
@@ -116,7 +116,7 @@ pub(super) const RELATIONS: &[Table] = &[
         from: "pg_stat_user_tables",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "statio_user_indexes",
         prefixes: &["pg_statio_user_indexes_"],
         labels: &[
@@ -135,7 +135,7 @@ pub(super) const RELATIONS: &[Table] = &[
         from: "pg_statio_user_indexes",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         collector: "statio_user_tables",
         prefixes: &["pg_statio_user_tables_"],
         labels: OF_A_TABLE,

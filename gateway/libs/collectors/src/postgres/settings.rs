@@ -2,7 +2,7 @@
 
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
-use crate::sql::Rows;
+use crate::sql::ResultSet;
 
 /// Selects numeric and boolean settings, except two from managed services that only claim to be
 /// numeric.
@@ -24,7 +24,7 @@ const UNITS: [(&str, &str, f64); 10] = [
     ("B", "bytes", 1.0),
 ];
 
-pub(super) fn write(rows: &Rows, server: &str, page: &mut Exposition) {
+pub(super) fn write(rows: &ResultSet, server: &str, page: &mut Exposition) {
     for row in &rows.rows {
         let [Some(name), Some(setting), unit, Some(kind)] = &row[..] else {
             continue;
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn settings_use_base_units() {
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &[],
             &[
                 &["shared_buffers", "16384", "8kB", "integer"],

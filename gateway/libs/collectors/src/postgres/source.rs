@@ -46,7 +46,7 @@ pub enum SourceError {
 
 /// A server's address and credentials.
 #[derive(Clone, PartialEq)]
-pub struct Source {
+pub struct DataSource {
     settings: BTreeMap<String, String>,
 }
 
@@ -94,7 +94,7 @@ const DRIVER_OPTIONS: [&str; 18] = [
     "ssl_min_protocol_version",
 ];
 
-impl Source {
+impl DataSource {
     /// Parses `postgresql://user:password@host:5432/database?sslmode=disable` or
     /// `host=... dbname=...`.
     ///
@@ -161,13 +161,13 @@ impl Source {
     }
 
     /// The TLS parameters.
-    pub(super) fn tls(&self) -> Tls<'_> {
+    pub(super) fn tls(&self) -> TlsParameters<'_> {
         // The system's CAs are meaningful only together with host name verification.
         let usual = match self.get("sslrootcert") {
             Some("system") => "verify-full",
             _ => "prefer",
         };
-        Tls {
+        TlsParameters {
             mode: self.get("sslmode").unwrap_or(usual),
             authorities: self.get("sslrootcert"),
             certificate: self.get("sslcert"),
@@ -307,7 +307,7 @@ impl Source {
     }
 }
 
-impl fmt::Debug for Source {
+impl fmt::Debug for DataSource {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.instance())
     }
@@ -315,7 +315,7 @@ impl fmt::Debug for Source {
 
 /// The TLS parameters of a data source.
 #[derive(Debug)]
-pub(super) struct Tls<'a> {
+pub(super) struct TlsParameters<'a> {
     pub mode: &'a str,
     pub authorities: Option<&'a str>,
     pub certificate: Option<&'a str>,
@@ -462,7 +462,7 @@ mod tests {
                 "a,b:1,2",
             ),
         ] {
-            let source = Source::parse(name).unwrap();
+            let source = DataSource::parse(name).unwrap();
             assert_eq!(source.instance(), instance);
             assert_eq!(source.server(), server);
         }
@@ -476,7 +476,7 @@ mod tests {
             "postgresql://linus:it%27s%20%5C%20me@db:6000/app?sslmode=verify-full&work_mem=1+MB",
         ];
         for name in both {
-            let config = Source::parse(name).unwrap().config(&|_| None).unwrap();
+            let config = DataSource::parse(name).unwrap().config(&|_| None).unwrap();
             assert_eq!(config.get_user(), Some("linus"));
             assert_eq!(config.get_password(), Some(&br"it's \ me"[..]));
             assert_eq!(config.get_hosts(), [Host::Tcp("db".to_owned())]);
@@ -489,7 +489,7 @@ mod tests {
 
     #[test]
     fn unix_socket_disables_tls() {
-        let source = Source::parse("host=/run/postgresql sslmode=require").unwrap();
+        let source = DataSource::parse("host=/run/postgresql sslmode=require").unwrap();
         let config = source.config(&|_| None).unwrap();
         assert_eq!(config.get_ssl_mode(), SslMode::Disable);
         assert_eq!(config.get_hosts(), [Host::Unix("/run/postgresql".into())]);
@@ -497,7 +497,7 @@ mod tests {
 
     #[test]
     fn reads_password_file() {
-        let source = Source::parse("host=db user=me dbname=app passfile=/p").unwrap();
+        let source = DataSource::parse("host=db user=me dbname=app passfile=/p").unwrap();
         let file = "other:*:*:me:wrong\n*:5432:app:me:a\\:b\n*:*:*:*:late\n";
         let read = |path: &Path| (path == Path::new("/p")).then(|| file.to_owned());
         let config = source.config(&read).unwrap();
@@ -513,10 +513,10 @@ mod tests {
             "postgres://u:secret@db:port/x",
             "postgres://u:secret@db/x?sslmode=secret",
         ] {
-            let error = Source::parse(name).unwrap_err().to_string();
+            let error = DataSource::parse(name).unwrap_err().to_string();
             assert!(!error.contains("secret"), "{error}");
         }
-        let source = Source::parse("postgres://u:secret@db/x").unwrap();
+        let source = DataSource::parse("postgres://u:secret@db/x").unwrap();
         assert_eq!(format!("{source:?}"), "postgresql://db/x");
     }
 }

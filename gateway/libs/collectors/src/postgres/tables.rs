@@ -1,10 +1,10 @@
 //! Metric definitions that are collected from every PostgreSQL server.
 
-use crate::sql::{TABLE, Table, counter, gauge, untyped};
+use crate::sql::{MetricQuery, TABLE, counter, gauge, untyped};
 
 /// These metrics have the `server` label.
-pub(super) const SERVER: &[Table] = &[
-    Table {
+pub(super) const SERVER: &[MetricQuery] = &[
+    MetricQuery {
         prefixes: &["pg_replication_slots_"],
         labels: &[("slot_name", "slot_name"), ("database", "database")],
         metrics: &[
@@ -19,7 +19,7 @@ pub(super) const SERVER: &[Table] = &[
         from: "pg_replication_slots",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         prefixes: &["pg_stat_activity_"],
         labels: &[
             ("datname", "d.datname"),
@@ -50,7 +50,7 @@ pub(super) const SERVER: &[Table] = &[
             ) a ON a.datname = d.datname AND a.state = s.state",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         prefixes: &["pg_stat_archiver_"],
         metrics: &[
             counter("archived_count", "WAL files archived."),
@@ -64,7 +64,7 @@ pub(super) const SERVER: &[Table] = &[
         from: "pg_stat_archiver",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         prefixes: &["pg_stat_database_conflicts_"],
         labels: &[("datid", "datid"), ("datname", "datname")],
         metrics: &[
@@ -91,7 +91,7 @@ pub(super) const SERVER: &[Table] = &[
         from: "pg_stat_database_conflicts",
         ..TABLE
     },
-    Table {
+    MetricQuery {
         prefixes: &["pg_stat_replication_"],
         // A standby can have several connections, as pg_basebackup does.
         labels: &[

@@ -19,7 +19,7 @@ use rustls::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::source::Tls;
+use super::source::TlsParameters;
 use crate::x509;
 
 /// The TLS settings of a data source cannot be used.
@@ -50,12 +50,12 @@ pub(super) enum TlsError {
 }
 
 /// Builds the TLS connector. This reads the certificate files.
-pub(super) fn connector(tls: &Tls<'_>) -> Result<MakeRustlsConnect, TlsError> {
+pub(super) fn connector(tls: &TlsParameters<'_>) -> Result<MakeRustlsConnect, TlsError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier {
+        .with_custom_certificate_verifier(Arc::new(SslModeVerifier {
             trusted: trusted(tls, &provider)?,
             checks_name: tls.mode == "verify-full",
             provider: provider.clone(),
@@ -71,7 +71,7 @@ pub(super) fn connector(tls: &Tls<'_>) -> Result<MakeRustlsConnect, TlsError> {
 
 /// The trusted CAs.
 #[derive(Debug)]
-struct Trusted {
+struct TrustedRoots {
     webpki: Arc<WebPkiServerVerifier>,
     /// The certificates in `sslrootcert`. They can include the server's self-signed certificate,
     /// which webpki would reject.
@@ -80,7 +80,10 @@ struct Trusted {
 
 /// Loads the trusted CAs, or returns `None` if the mode needs no verification. As in libpq, a root
 /// certificate that exists is used in every mode.
-fn trusted(tls: &Tls<'_>, provider: &Arc<CryptoProvider>) -> Result<Option<Trusted>, TlsError> {
+fn trusted(
+    tls: &TlsParameters<'_>,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Option<TrustedRoots>, TlsError> {
     let mut roots = RootCertStore::empty();
     let mut named = Vec::new();
     match pem(tls, "sslrootcert", tls.authorities, "root.crt")? {
@@ -101,12 +104,12 @@ fn trusted(tls: &Tls<'_>, provider: &Arc<CryptoProvider>) -> Result<Option<Trust
     }
     let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
     let webpki = webpki.build().map_err(TlsError::NoRoot)?;
-    Ok(Some(Trusted { webpki, named }))
+    Ok(Some(TrustedRoots { webpki, named }))
 }
 
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-fn identity(tls: &Tls<'_>) -> Result<Option<Identity>, TlsError> {
+fn identity(tls: &TlsParameters<'_>) -> Result<Option<Identity>, TlsError> {
     let Some(certificates) = pem(tls, "sslcert", tls.certificate, "postgresql.crt")? else {
         return Ok(None);
     };
@@ -120,7 +123,7 @@ fn identity(tls: &Tls<'_>) -> Result<Option<Identity>, TlsError> {
 
 /// Reads the PEM data of a parameter, or libpq's default file if it is not set.
 fn pem(
-    tls: &Tls<'_>,
+    tls: &TlsParameters<'_>,
     name: &str,
     given: Option<&str>,
     usual: &str,
@@ -144,13 +147,13 @@ fn pem(
 
 /// Verifies the server as far as `sslmode` requires.
 #[derive(Debug)]
-struct Verifier {
-    trusted: Option<Trusted>,
+struct SslModeVerifier {
+    trusted: Option<TrustedRoots>,
     checks_name: bool,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for SslModeVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::{
-    Options,
+    ProcessOptions,
     read::{ProcessCounts, ProcessState},
     track::{ProcessSample, TICKS},
 };
-use crate::{files::count, page::Page};
+use crate::{files::count, page::ExpositionWriter};
 
 /// All groups, by name.
 #[derive(Debug, Default)]
-pub(super) struct Groups(BTreeMap<String, ProcessGroup>);
+pub(super) struct ProcessGroups(BTreeMap<String, ProcessGroup>);
 
 /// The cumulative counters and current gauges of a group.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ struct ThreadGroup {
     counts: ProcessCounts,
 }
 
-impl Groups {
+impl ProcessGroups {
     /// Updates the groups with the results of a scan.
     pub(super) fn update(&mut self, processes: &[ProcessSample], forget_empty: bool) {
         for group in self.0.values_mut() {
@@ -74,7 +74,7 @@ impl Groups {
         }
     }
 
-    pub(super) fn write_metrics(&self, page: &mut Page, options: &Options) {
+    pub(super) fn write_metrics(&self, page: &mut ExpositionWriter, options: &ProcessOptions) {
         for (name, group) in &self.0 {
             group.write_metrics(name, page, options);
         }
@@ -109,7 +109,7 @@ impl ProcessGroup {
         }
     }
 
-    fn write_metrics(&self, name: &str, page: &mut Page, options: &Options) {
+    fn write_metrics(&self, name: &str, page: &mut ExpositionWriter, options: &ProcessOptions) {
         let group = ("groupname", name);
         let now = &self.now;
         for (metric, help, value) in [
@@ -223,7 +223,12 @@ const OF_THREADS: CounterNames = CounterNames {
 };
 
 impl ProcessCounts {
-    fn write_metrics(&self, names: &CounterNames, page: &mut Page, labels: &[(&str, &str)]) {
+    fn write_metrics(
+        &self,
+        names: &CounterNames,
+        page: &mut ExpositionWriter,
+        labels: &[(&str, &str)],
+    ) {
         let of_disks = "Bytes read from or written to storage.";
         for (name, label, help, value) in [
             (

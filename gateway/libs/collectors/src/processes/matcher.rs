@@ -39,7 +39,7 @@ pub type Name = Arc<dyn Fn(&ProcessAttributes, &BTreeMap<String, String>) -> Str
 
 /// Selects processes for a group. Every condition that is set must match.
 #[derive(Clone)]
-pub struct Matcher {
+pub struct ProcessMatcher {
     /// Process names, one of which must match.
     pub comm: Vec<String>,
     /// Executables, one of which must match: the full `argv[0]` if it has a slash, otherwise its
@@ -51,7 +51,7 @@ pub struct Matcher {
     pub name: Name,
 }
 
-impl Matcher {
+impl ProcessMatcher {
     /// Returns the group name if the process matches.
     pub(super) fn group(&self, about: &ProcessAttributes) -> Option<String> {
         let is_comm = self.comm.is_empty() || self.comm.contains(&about.comm);
@@ -93,10 +93,10 @@ fn base(path: &str) -> &str {
     }
 }
 
-impl fmt::Debug for Matcher {
+impl fmt::Debug for ProcessMatcher {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
-            .debug_struct("Matcher")
+            .debug_struct("ProcessMatcher")
             .field("comm", &self.comm)
             .field("programs", &self.programs)
             .field("command_line", &self.command_line)

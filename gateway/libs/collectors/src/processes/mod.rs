@@ -15,12 +15,12 @@ use std::{
 
 use protos::prometheus::exposition::Exposition;
 
-pub use self::matcher::{Matcher, Name, ProcessAttributes};
+pub use self::matcher::{Name, ProcessAttributes, ProcessMatcher};
 use self::{
-    group::Groups,
-    track::{Scan, Tracker},
+    group::ProcessGroups,
+    track::{ProcessTracker, ScanResult},
 };
-use crate::{files::count, page::Page};
+use crate::{files::count, page::ExpositionWriter};
 
 /// A scan cannot start because the previous one has not finished.
 #[derive(Debug, thiserror::Error)]
@@ -29,11 +29,11 @@ pub struct ScanBlockedError;
 
 /// Options of the process collector.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+pub struct ProcessOptions {
     /// Mount point of the host's procfs.
     pub proc: PathBuf,
     /// Selects processes and their groups. The first match wins.
-    pub matchers: Vec<Matcher>,
+    pub matchers: Vec<ProcessMatcher>,
     /// Whether unmatched processes join their parent's group.
     pub children: bool,
     /// Whether to collect metrics per thread name.
@@ -48,15 +48,15 @@ pub struct Options {
 
 /// The process collector.
 #[derive(Debug)]
-pub struct Processes {
-    options: Options,
-    state: Mutex<State>,
+pub struct ProcessCollector {
+    options: ProcessOptions,
+    state: Mutex<CollectorState>,
 }
 
 #[derive(Debug)]
-struct State {
-    tracker: Tracker,
-    groups: Groups,
+struct CollectorState {
+    tracker: ProcessTracker,
+    groups: ProcessGroups,
     faults: ErrorCounts,
 }
 
@@ -71,12 +71,12 @@ struct ErrorCounts {
     parts: u64,
 }
 
-impl Processes {
+impl ProcessCollector {
     /// Creates the collector. Only usage from now on is counted.
-    pub fn new(options: Options) -> Self {
-        let state = Mutex::new(State {
-            tracker: Tracker::new(),
-            groups: Groups::default(),
+    pub fn new(options: ProcessOptions) -> Self {
+        let state = Mutex::new(CollectorState {
+            tracker: ProcessTracker::new(),
+            groups: ProcessGroups::default(),
             faults: ErrorCounts::default(),
         });
         Self { options, state }
@@ -94,14 +94,14 @@ impl Processes {
                 return Err(ScanBlockedError);
             }
         };
-        let State {
+        let CollectorState {
             tracker,
             groups,
             faults,
         } = &mut *state;
-        let mut page = Page::new(exposition);
+        let mut page = ExpositionWriter::new(exposition);
         match tracker.scan(&self.options) {
-            Ok(Scan {
+            Ok(ScanResult {
                 processes,
                 unreadable,
                 partial,
@@ -122,7 +122,7 @@ impl Processes {
 }
 
 impl ErrorCounts {
-    fn write_metrics(self, page: &mut Page) {
+    fn write_metrics(self, page: &mut ExpositionWriter) {
         for (name, help, value) in [
             (
                 "namedprocess_scrape_errors",

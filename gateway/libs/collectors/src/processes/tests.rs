@@ -54,8 +54,8 @@ impl FakeProcfs {
         fs::remove_dir_all(self.0.path().join(pid.to_string())).unwrap();
     }
 
-    fn processes(&self, options: Options) -> Processes {
-        Processes::new(Options {
+    fn processes(&self, options: ProcessOptions) -> ProcessCollector {
+        ProcessCollector::new(ProcessOptions {
             proc: self.0.path().to_owned(),
             ..options
         })
@@ -80,8 +80,8 @@ fn write(folder: &Path, parent: u32, name: &str, started: u64, ticks: u64, threa
     fs::write(folder.join("wchan"), "ep_poll").unwrap();
 }
 
-fn matcher(comm: &[&str], name: Name) -> Matcher {
-    Matcher {
+fn matcher(comm: &[&str], name: Name) -> ProcessMatcher {
+    ProcessMatcher {
         comm: comm.iter().map(|&name| name.to_owned()).collect(),
         programs: Vec::new(),
         command_line: Vec::new(),
@@ -93,7 +93,7 @@ fn by_comm() -> Name {
     Arc::new(|about, _| about.comm.clone())
 }
 
-fn page(processes: &Processes) -> String {
+fn page(processes: &ProcessCollector) -> String {
     let mut page = Exposition::new();
     processes.collect(&mut page).unwrap();
     page.finish()
@@ -119,11 +119,11 @@ fn group_exposes_usage_of_its_processes() {
         100,
         &["web", "worker", "worker"],
     );
-    let processes = kernel.processes(Options {
+    let processes = kernel.processes(ProcessOptions {
         matchers: vec![matcher(&["web"], by_comm())],
         threads: true,
         shared_memory: true,
-        ..Options::default()
+        ..ProcessOptions::default()
     });
     assert_lines(
         &page(&processes),
@@ -169,13 +169,13 @@ fn group_exposes_usage_of_its_processes() {
 fn counters_survive_process_exit() {
     let kernel = FakeProcfs::new();
     kernel.run(10, 1, YOUNG, "job", 300, &[]);
-    let options = Options {
+    let options = ProcessOptions {
         matchers: vec![matcher(&["job"], by_comm())],
-        ..Options::default()
+        ..ProcessOptions::default()
     };
     let (keeping, forgetting) = (
         kernel.processes(options.clone()),
-        kernel.processes(Options {
+        kernel.processes(ProcessOptions {
             forget_empty: true,
             ..options
         }),
@@ -218,10 +218,10 @@ fn children_join_parent_group() {
         kernel.run(pid, parent, 1, command, 0, &[]);
     }
     let processes = |children| {
-        kernel.processes(Options {
+        kernel.processes(ProcessOptions {
             matchers: vec![matcher(&["shop", "late"], by_comm())],
             children,
-            ..Options::default()
+            ..ProcessOptions::default()
         })
     };
     assert_lines(
@@ -266,7 +266,7 @@ fn matches_executables_and_command_lines() {
         (&["java"], &["-server"], None),
     ];
     for (programs, patterns, expected) in table {
-        let matcher = Matcher {
+        let matcher = ProcessMatcher {
             comm: Vec::new(),
             programs: programs.iter().map(|&name| name.to_owned()).collect(),
             command_line: patterns.iter().map(|it| Regex::new(it).unwrap()).collect(),
@@ -298,9 +298,9 @@ fn reads_attributes_for_name_templates() {
         } = about;
         format!("{comm} {arguments:?} {control_groups:?} {user} {pid} {started}")
     });
-    let processes = kernel.processes(Options {
+    let processes = kernel.processes(ProcessOptions {
         matchers: vec![matcher(&["a"], name)],
-        ..Options::default()
+        ..ProcessOptions::default()
     });
     let text = page(&processes);
     let expected = r#"a [\"/bin/a\", \"b\"] [\"/system.slice/web\"] 4000000002 77 1003"#;
@@ -314,9 +314,9 @@ fn unreadable_processes_are_counted() {
     kernel.run(11, 1, 1, "db", 0, &[]);
     fs::remove_file(kernel.0.path().join("10/io")).unwrap();
     fs::write(kernel.0.path().join("11/stat"), "what?").unwrap();
-    let processes = kernel.processes(Options {
+    let processes = kernel.processes(ProcessOptions {
         matchers: vec![matcher(&["web", "db"], by_comm())],
-        ..Options::default()
+        ..ProcessOptions::default()
     });
     assert_lines(
         &page(&processes),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    Options, ProcessAttributes,
+    ProcessAttributes, ProcessOptions,
     read::{self, ProcessCounts, ProcessId, ProcessStat, ProcessState, ResourceUsage, StatusFile},
 };
 use crate::files::{count, page_size, text};
@@ -21,7 +21,7 @@ const ANCESTORS_MAX: usize = 1000;
 
 /// The processes seen in earlier scans.
 #[derive(Debug)]
-pub(super) struct Tracker {
+pub(super) struct ProcessTracker {
     /// Unix time at which tracking started. All usage of a younger process counts.
     begun: f64,
     followed: HashMap<ProcessId, TrackedProcess>,
@@ -40,7 +40,7 @@ struct TrackedProcess {
 }
 
 /// The results of a scan.
-pub(super) struct Scan {
+pub(super) struct ScanResult {
     pub(super) processes: Vec<ProcessSample>,
     /// Existing processes that could not be read.
     pub(super) unreadable: u64,
@@ -89,7 +89,7 @@ struct CandidateProcess {
     group: Option<String>,
 }
 
-impl Tracker {
+impl ProcessTracker {
     pub(super) fn new() -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         Self {
@@ -103,13 +103,13 @@ impl Tracker {
     ///
     /// # Errors
     /// Fails if procfs cannot be read.
-    pub(super) fn scan(&mut self, options: &Options) -> io::Result<Scan> {
+    pub(super) fn scan(&mut self, options: &ProcessOptions) -> io::Result<ScanResult> {
         let stat = text(&options.proc.join("stat"))?;
         let booted = stat.lines().find_map(|line| line.strip_prefix("btime "));
         let booted: f64 = booted
             .and_then(|seconds| seconds.trim().parse().ok())
             .unwrap_or_default();
-        let mut scan = Scan {
+        let mut scan = ScanResult {
             processes: Vec::new(),
             unreadable: 0,
             partial: 0,
@@ -139,7 +139,12 @@ impl Tracker {
     }
 
     /// Lists the processes and assigns new ones to groups.
-    fn find(&mut self, options: &Options, booted: f64, scan: &mut Scan) -> io::Result<()> {
+    fn find(
+        &mut self,
+        options: &ProcessOptions,
+        booted: f64,
+        scan: &mut ScanResult,
+    ) -> io::Result<()> {
         let mut present = HashSet::new();
         let mut by_pid = HashMap::new();
         let mut candidates = Vec::new();
@@ -189,7 +194,7 @@ impl Tracker {
     /// Starts tracking the candidates that match directly or through an ancestor.
     fn add_candidates(
         &mut self,
-        options: &Options,
+        options: &ProcessOptions,
         candidates: Vec<CandidateProcess>,
         by_pid: &HashMap<u32, ProcessId>,
     ) {
@@ -239,7 +244,7 @@ impl TrackedProcess {
     /// counts as new.
     fn read(
         &mut self,
-        options: &Options,
+        options: &ProcessOptions,
         id: ProcessId,
         is_young: bool,
     ) -> io::Result<(ProcessSample, bool)> {

@@ -37,7 +37,7 @@ pub enum AddressError {
 
 /// A server address: `redis://user:password@host:port/database` or a shorter form.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Address {
+pub struct RedisAddress {
     scheme: String,
     /// `host:port`, or the path of a Unix socket.
     place: String,
@@ -51,7 +51,7 @@ pub struct Address {
     scrape: String,
 }
 
-impl Address {
+impl RedisAddress {
     /// Parses an address.
     ///
     /// # Errors
@@ -136,13 +136,13 @@ impl Address {
 }
 
 /// The address as written, without credentials.
-impl fmt::Display for Address {
+impl fmt::Display for RedisAddress {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.scrape)
     }
 }
 
-impl fmt::Debug for Address {
+impl fmt::Debug for RedisAddress {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, formatter)
     }
@@ -150,7 +150,7 @@ impl fmt::Debug for Address {
 
 /// The source of the password, if the address has none.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub enum Password {
+pub enum PasswordSource {
     /// No password.
     #[default]
     None,
@@ -163,7 +163,7 @@ pub enum Password {
     Map(PathBuf, String),
 }
 
-impl fmt::Debug for Password {
+impl fmt::Debug for PasswordSource {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Password")
     }
@@ -174,9 +174,9 @@ impl fmt::Debug for Password {
 /// # Errors
 /// Fails if a password file is unreadable or invalid.
 pub fn account(
-    address: &Address,
+    address: &RedisAddress,
     user: &str,
-    password: &Password,
+    password: &PasswordSource,
 ) -> Result<Option<(String, String)>, PasswordError> {
     let read = |path: &PathBuf| {
         std::fs::read_to_string(path).map_err(|source| PasswordError::Read {
@@ -185,10 +185,10 @@ pub fn account(
         })
     };
     let given = match password {
-        Password::None => String::new(),
-        Password::Text(text) => text.clone(),
-        Password::File(path) => read(path)?.trim().to_owned(),
-        Password::Map(path, otherwise) => {
+        PasswordSource::None => String::new(),
+        PasswordSource::Text(text) => text.clone(),
+        PasswordSource::File(path) => read(path)?.trim().to_owned(),
+        PasswordSource::Map(path, otherwise) => {
             let passwords: HashMap<String, String> = serde_json::from_str(&read(path)?)
                 .map_err(|_| PasswordError::NotMap(path.display().to_string()))?;
             let key = address.key(user);
@@ -208,7 +208,7 @@ pub fn account(
     Ok((!password.is_empty()).then_some((user, password)))
 }
 
-impl Address {
+impl RedisAddress {
     /// The key of this address in a password map.
     fn key(&self, user: &str) -> String {
         let scrape = match self.scrape.split_once("://") {
@@ -252,7 +252,7 @@ mod tests {
                 "unix:///run/redis.sock",
             ),
         ] {
-            let address = Address::parse(text).unwrap();
+            let address = RedisAddress::parse(text).unwrap();
             assert_eq!(
                 (address.place(), address.database(), &*address.to_string()),
                 (place, database, scrape)
@@ -264,7 +264,7 @@ mod tests {
             ("redis://me:secret@cache:port", "invalid port \"port\""),
             ("redis://me:secret@cache/first", "not a database number"),
         ] {
-            let error = Address::parse(text).unwrap_err().to_string();
+            let error = RedisAddress::parse(text).unwrap_err().to_string();
             assert!(error.contains(why) && !error.contains("secret"), "{error}");
         }
     }
@@ -276,9 +276,12 @@ mod tests {
         std::fs::write(&file, "from file\n").unwrap();
         let passwords = r#"{"redis://cache:1": "a", "redis://me@cache:1": "b"}"#;
         std::fs::write(&map, passwords).unwrap();
-        let (file, map) = (Password::File(file), Password::Map(map, "else".to_owned()));
-        let text = Password::Text("given".to_owned());
-        let none = Password::None;
+        let (file, map) = (
+            PasswordSource::File(file),
+            PasswordSource::Map(map, "else".to_owned()),
+        );
+        let text = PasswordSource::Text("given".to_owned());
+        let none = PasswordSource::None;
         for (address, user, password, expected) in [
             ("cache:1", "", &none, None),
             ("cache:1", "me", &text, Some(("me", "given"))),
@@ -292,12 +295,12 @@ mod tests {
             ("redis://cache:1", "me", &map, Some(("me", "b"))),
             ("cache:2", "", &map, Some(("", "else"))),
         ] {
-            let found = account(&Address::parse(address).unwrap(), user, password).unwrap();
+            let found = account(&RedisAddress::parse(address).unwrap(), user, password).unwrap();
             let expected = expected.map(|(user, pw)| (user.to_owned(), pw.to_owned()));
             assert_eq!(found, expected, "{address} {user}");
         }
-        let gone = Password::File("/nowhere/password".into());
-        let error = account(&Address::parse("a").unwrap(), "", &gone)
+        let gone = PasswordSource::File("/nowhere/password".into());
+        let error = account(&RedisAddress::parse("a").unwrap(), "", &gone)
             .unwrap_err()
             .to_string();
         assert!(error.contains("/nowhere/password"), "{error}");

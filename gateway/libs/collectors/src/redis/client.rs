@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use crate::dial::Dialer;
 
 use super::{
-    address::{Address, Password, account},
-    resp::{Command, Connection, Error, Reply},
+    address::{PasswordSource, RedisAddress, account},
+    resp::{Command, RespConnection, RespError, RespReply},
 };
 
 /// Maximum number of redirects per command, because a key can move during the lookup.
@@ -14,23 +14,23 @@ const HOPS: usize = 5;
 
 /// Connection settings.
 #[derive(Clone, Debug)]
-pub(super) struct Access {
+pub(super) struct ConnectionSettings {
     pub(super) dialer: Dialer,
-    pub(super) address: Address,
+    pub(super) address: RedisAddress,
     pub(super) user: String,
-    pub(super) password: Password,
+    pub(super) password: PasswordSource,
     /// Client name to set on the connection.
     pub(super) name: Option<&'static str>,
     pub(super) limit: Duration,
 }
 
-impl Access {
-    async fn connect(&self, place: &str) -> Result<Connection, Error> {
+impl ConnectionSettings {
+    async fn connect(&self, place: &str) -> Result<RespConnection, RespError> {
         let account = account(&self.address, &self.user, &self.password)
-            .map_err(|error| Error::Refused(error.to_string()))?;
+            .map_err(|error| RespError::Refused(error.to_string()))?;
         let stream = self.dialer.dial(place, self.limit).await;
-        let stream = stream.map_err(|error| Error::Broken(error.to_string()))?;
-        let mut connection = Connection::new(stream, self.limit);
+        let stream = stream.map_err(|error| RespError::Broken(error.to_string()))?;
+        let mut connection = RespConnection::new(stream, self.limit);
         if let Some((user, password)) = account {
             let (user, password) = (user.as_bytes(), password.as_bytes());
             match user {
@@ -43,8 +43,8 @@ impl Access {
             let named = connection
                 .execute(&[b"CLIENT", b"SETNAME", name.as_bytes()])
                 .await;
-            if let Err(Error::Broken(why)) = named {
-                return Err(Error::Broken(why));
+            if let Err(RespError::Broken(why)) = named {
+                return Err(RespError::Broken(why));
             }
         }
         Ok(connection)
@@ -52,24 +52,27 @@ impl Access {
 }
 
 /// Connections to a server and to other nodes of its cluster.
-pub(super) struct Client {
-    access: Access,
-    own: Connection,
+pub(super) struct RedisClient {
+    access: ConnectionSettings,
+    own: RespConnection,
     /// Whether to look up keys across the cluster.
     is_cluster: bool,
     /// Connections to other cluster nodes, by address.
-    others: BTreeMap<String, Connection>,
+    others: BTreeMap<String, RespConnection>,
 }
 
-impl fmt::Debug for Client {
+impl fmt::Debug for RedisClient {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Client({})", self.access.address)
+        write!(formatter, "RedisClient({})", self.access.address)
     }
 }
 
-impl Client {
+impl RedisClient {
     /// Connects to the server.
-    pub(super) async fn connect(access: Access, is_cluster: bool) -> Result<Self, Error> {
+    pub(super) async fn connect(
+        access: ConnectionSettings,
+        is_cluster: bool,
+    ) -> Result<Self, RespError> {
         let own = access.connect(access.address.place()).await?;
         Ok(Self {
             access,
@@ -80,12 +83,12 @@ impl Client {
     }
 
     /// Sends a command and returns its reply.
-    pub(super) async fn execute(&mut self, words: &[&[u8]]) -> Result<Reply, Error> {
+    pub(super) async fn execute(&mut self, words: &[&[u8]]) -> Result<RespReply, RespError> {
         self.own.execute(words).await
     }
 
     /// Selects a database. Does nothing in a cluster, which has only one.
-    pub(super) async fn select(&mut self, database: i64) -> Result<(), Error> {
+    pub(super) async fn select(&mut self, database: i64) -> Result<(), RespError> {
         if self.is_cluster {
             return Ok(());
         }
@@ -98,7 +101,7 @@ impl Client {
     pub(super) async fn execute_for_keys(
         &mut self,
         commands: &[Command],
-    ) -> Result<Vec<Reply>, Error> {
+    ) -> Result<Vec<RespReply>, RespError> {
         let mut replies = self.own.execute_all(commands).await?;
         if self.is_cluster {
             for (command, reply) in commands.iter().zip(&mut replies) {
@@ -109,9 +112,9 @@ impl Client {
     }
 
     /// Follows redirects such as `MOVED 3999 10.0.0.2:6379`.
-    async fn follow(&mut self, command: &Command, reply: &mut Reply) -> Result<(), Error> {
+    async fn follow(&mut self, command: &Command, reply: &mut RespReply) -> Result<(), RespError> {
         for _ in 0..HOPS {
-            let Reply::Refusal(why) = &*reply else {
+            let RespReply::Refusal(why) = &*reply else {
                 return Ok(());
             };
             let mut words = why.split(' ');
@@ -123,14 +126,14 @@ impl Client {
             let commands: Vec<Command> = asking.into_iter().chain([command.clone()]).collect();
             let place = place.to_owned();
             let mut replies = self.member(&place).await?.execute_all(&commands).await?;
-            *reply = replies.pop().unwrap_or(Reply::Nothing);
+            *reply = replies.pop().unwrap_or(RespReply::Nothing);
         }
         Ok(())
     }
 
     /// Returns the nodes that store keys: all masters of a cluster, or else an empty string for
     /// this server.
-    pub(super) async fn key_nodes(&mut self) -> Result<Vec<String>, Error> {
+    pub(super) async fn key_nodes(&mut self) -> Result<Vec<String>, RespError> {
         if !self.is_cluster {
             return Ok(vec![String::new()]);
         }
@@ -156,19 +159,19 @@ impl Client {
         &mut self,
         place: &str,
         words: &[&[u8]],
-    ) -> Result<Reply, Error> {
+    ) -> Result<RespReply, RespError> {
         match place {
             "" => self.own.execute(words).await,
             place => self.member(place).await?.execute(words).await,
         }
     }
 
-    async fn member(&mut self, place: &str) -> Result<&mut Connection, Error> {
-        if self.others.get(place).is_none_or(Connection::is_broken) {
+    async fn member(&mut self, place: &str) -> Result<&mut RespConnection, RespError> {
+        if self.others.get(place).is_none_or(RespConnection::is_broken) {
             let connection = self.access.connect(place).await?;
             self.others.insert(place.to_owned(), connection);
         }
         let member = self.others.get_mut(place);
-        member.ok_or_else(|| Error::Broken(format!("{place} is not connected")))
+        member.ok_or_else(|| RespError::Broken(format!("{place} is not connected")))
     }
 }

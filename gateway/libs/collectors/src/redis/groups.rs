@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
-use super::{client::Client, metrics::Metrics, resp::Error};
+use super::{client::RedisClient, metrics::RedisMetrics, resp::RespError};
 
 /// Processes one `SCAN` page. Its arguments are the cursor, the count and the patterns.
 const SCRIPT: &str = "
@@ -60,19 +60,19 @@ pub(super) fn patterns(list: &[String]) -> Vec<String> {
 /// Counts the keys of all databases by Lua `patterns`. `page` is the batch size; the server is
 /// blocked during each batch.
 pub(super) async fn collect(
-    client: &mut Client,
+    client: &mut RedisClient,
     patterns: &[String],
     databases: i64,
     page: i64,
     max: usize,
-    metrics: &mut Metrics<'_>,
-) -> Result<(), Error> {
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<(), RespError> {
     let begun = Instant::now();
     let databases = if patterns.is_empty() { 0 } else { databases };
     for database in 0..databases {
         match client.select(database).await {
             // There are no more databases.
-            Err(Error::Refused(_)) => break,
+            Err(RespError::Refused(_)) => break,
             selected => selected?,
         }
         let groups = collect_from(client, patterns, page).await?;
@@ -109,10 +109,10 @@ pub(super) async fn collect(
 }
 
 async fn collect_from(
-    client: &mut Client,
+    client: &mut RedisClient,
     patterns: &[String],
     page: i64,
-) -> Result<Groups, Error> {
+) -> Result<Groups, RespError> {
     let page = page.to_string();
     let mut groups = Groups::new();
     for holder in client.key_nodes().await? {
@@ -126,7 +126,7 @@ async fn collect_from(
             let words: Vec<&[u8]> = words.collect();
             let reply = client.execute_on_node(&holder, &words).await?;
             let [next, rows] = reply.list() else {
-                return Err(Error::Refused(
+                return Err(RespError::Refused(
                     "unexpected reply from the key group script".to_owned(),
                 ));
             };

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protos::prometheus::MetricKind;
 
-use super::{metrics::Metrics, names};
+use super::{metrics::RedisMetrics, names};
 
 /// The reply to `INFO`, or to `CLUSTER INFO`, which has no sections.
-pub(super) struct Info(String);
+pub(super) struct InfoReply(String);
 
 /// Call count and total microseconds of a command.
 type Calls = (f64, f64);
 
-impl Info {
+impl InfoReply {
     pub(super) fn new(text: String) -> Self {
         Self(text)
     }
@@ -54,7 +54,7 @@ impl Info {
     }
 
     /// Writes the metrics of all fields. `now` is a Unix time.
-    pub(super) fn write(&self, now: u64, with_system: bool, metrics: &mut Metrics) {
+    pub(super) fn write(&self, now: u64, with_system: bool, metrics: &mut RedisMetrics) {
         let mut calls: BTreeMap<&str, Calls> = BTreeMap::new();
         // KeyDB can have several masters, each with its host and port before its other fields.
         let mut master = ("", "");
@@ -96,7 +96,7 @@ impl Info {
         self.instance(metrics);
     }
 
-    fn percentiles(&self, calls: &BTreeMap<&str, Calls>, metrics: &mut Metrics) {
+    fn percentiles(&self, calls: &BTreeMap<&str, Calls>, metrics: &mut RedisMetrics) {
         let fields = self.fields();
         for (_, name, value) in fields.filter(|(section, ..)| *section == "Latencystats") {
             let command = name.strip_prefix("latency_percentiles_usec_");
@@ -122,7 +122,7 @@ impl Info {
         }
     }
 
-    fn instance(&self, metrics: &mut Metrics) {
+    fn instance(&self, metrics: &mut RedisMetrics) {
         let always = [
             "role",
             "redis_version",
@@ -161,7 +161,7 @@ impl Info {
     }
 
     /// Writes the fields of `CLUSTER INFO`, except those in `written`: Valkey 9.1 repeats them in `INFO`.
-    pub(super) fn write_plain(&self, written: &Self, metrics: &mut Metrics) {
+    pub(super) fn write_plain(&self, written: &Self, metrics: &mut RedisMetrics) {
         for (_, name, value) in self
             .fields()
             .filter(|(_, name, _)| written.get(name).is_empty())
@@ -172,7 +172,7 @@ impl Info {
 }
 
 /// Writes a field with a single numeric value.
-pub(super) fn field(name: &str, value: &str, with_system: bool, metrics: &mut Metrics) {
+pub(super) fn field(name: &str, value: &str, with_system: bool, metrics: &mut RedisMetrics) {
     let (metric, kind) = match name {
         "total_system_memory" if with_system => ("total_system_memory_bytes", MetricKind::Gauge),
         name => match names::metric(name) {
@@ -215,7 +215,7 @@ fn of_master(name: &str) -> Option<&str> {
     }
 }
 
-fn server(name: &str, value: &str, now: u64, metrics: &mut Metrics) -> bool {
+fn server(name: &str, value: &str, now: u64, metrics: &mut RedisMetrics) -> bool {
     let Ok(number) = value.parse::<f64>() else {
         return false;
     };
@@ -237,7 +237,7 @@ fn server(name: &str, value: &str, now: u64, metrics: &mut Metrics) -> bool {
     false
 }
 
-fn replication(name: &str, value: &str, master: (&str, &str), metrics: &mut Metrics) -> bool {
+fn replication(name: &str, value: &str, master: (&str, &str), metrics: &mut RedisMetrics) -> bool {
     let labels = [("master_host", master.0), ("master_port", master.1)];
     let number = || value.parse().unwrap_or_default();
     let (metric, help, value) = match (name, of_master(name)) {
@@ -268,7 +268,7 @@ fn replication(name: &str, value: &str, master: (&str, &str), metrics: &mut Metr
 }
 
 /// Writes a connected replica: `slave0:ip=10.0.0.1,port=6379,state=online,offset=7,lag=0`.
-fn replica(name: &str, value: &str, metrics: &mut Metrics) -> bool {
+fn replica(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
     let is_one = name
         .strip_prefix("slave")
         .is_some_and(|rest| rest.starts_with(|letter: char| letter.is_ascii_digit()));
@@ -298,7 +298,7 @@ fn replica(name: &str, value: &str, metrics: &mut Metrics) -> bool {
 
 /// Writes command statistics:
 /// `cmdstat_get:calls=21,usec=175,usec_per_call=8.33,rejected_calls=0,failed_calls=0`.
-fn command<'a>(name: &'a str, value: &str, metrics: &mut Metrics) -> Option<(&'a str, Calls)> {
+fn command<'a>(name: &'a str, value: &str, metrics: &mut RedisMetrics) -> Option<(&'a str, Calls)> {
     let command = name.strip_prefix("cmdstat_")?;
     let numbers = numbers(value);
     let (calls, spent) = (*numbers.get("calls")?, *numbers.get("usec")?);
@@ -321,7 +321,7 @@ fn command<'a>(name: &'a str, value: &str, metrics: &mut Metrics) -> Option<(&'a
 }
 
 /// Writes keyspace statistics: `db0:keys=1,expires=0,avg_ttl=0`.
-fn database(name: &str, value: &str, metrics: &mut Metrics) -> bool {
+fn database(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
     let numbers = numbers(value);
     let (Some(keys), Some(expiring)) = (numbers.get("keys"), numbers.get("expires")) else {
         return false;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use percent_encoding::percent_decode_str;
 
 use super::{
-    client::Client,
-    metrics::Metrics,
-    resp::{Command, Error, Reply},
+    client::RedisClient,
+    metrics::RedisMetrics,
+    resp::{Command, RespError, RespReply},
 };
 
 /// Maximum length of a value in a label. Backends reject longer ones, along with the whole request.
@@ -40,12 +40,12 @@ pub enum KeyListError {
 
 /// A key or key pattern in a database.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Key {
+pub struct KeyPattern {
     pub(super) database: i64,
     pub(super) name: String,
 }
 
-impl Key {
+impl KeyPattern {
     /// Parses a comma-separated list such as `db3=sessions:*` or `sessions:*`. Special characters
     /// are URL-encoded, such as `%2C` for a comma. Entries without a key are skipped.
     ///
@@ -86,13 +86,18 @@ impl Key {
 }
 
 /// Where to accumulate the results of a scan.
-enum Scan<'a> {
+enum KeyScan<'a> {
     Names(&'a mut BTreeSet<Vec<u8>>),
     Count(&'a mut f64),
 }
 
 /// Scans the keys that match a pattern.
-async fn scan(client: &mut Client, key: &Key, page: i64, into: &mut Scan<'_>) -> Result<(), Error> {
+async fn scan(
+    client: &mut RedisClient,
+    key: &KeyPattern,
+    page: i64,
+    into: &mut KeyScan<'_>,
+) -> Result<(), RespError> {
     let page = page.to_string();
     client.select(key.database).await?;
     for holder in client.key_nodes().await? {
@@ -108,19 +113,19 @@ async fn scan(client: &mut Client, key: &Key, page: i64, into: &mut Scan<'_>) ->
             ];
             let reply = client.execute_on_node(&holder, &words).await?;
             let [next, found] = reply.list() else {
-                return Err(Error::Refused("unexpected reply to SCAN".to_owned()));
+                return Err(RespError::Refused("unexpected reply to SCAN".to_owned()));
             };
             match into {
-                Scan::Count(count) => **count += found.list().len() as f64,
-                Scan::Names(names) => {
+                KeyScan::Count(count) => **count += found.list().len() as f64,
+                KeyScan::Names(names) => {
                     let found = found.list().iter().filter_map(|name| match name {
-                        Reply::Text(name) => Some(name.clone()),
+                        RespReply::Text(name) => Some(name.clone()),
                         _ => None,
                     });
                     names.extend(found);
                     if names.len() > KEYS_MAX {
                         let why = format!("{:?} matches more than {KEYS_MAX} keys", key.name);
-                        return Err(Error::Refused(why));
+                        return Err(RespError::Refused(why));
                     }
                 }
             }
@@ -135,19 +140,19 @@ async fn scan(client: &mut Client, key: &Key, page: i64, into: &mut Scan<'_>) ->
 
 /// Expands patterns, and returns the distinct keys with their databases.
 pub(super) async fn expand(
-    client: &mut Client,
-    patterns: &[Key],
-    single: &[Key],
+    client: &mut RedisClient,
+    patterns: &[KeyPattern],
+    single: &[KeyPattern],
     page: i64,
-) -> Result<BTreeSet<(i64, Vec<u8>)>, Error> {
-    let (patterns, plain): (Vec<&Key>, Vec<&Key>) =
+) -> Result<BTreeSet<(i64, Vec<u8>)>, RespError> {
+    let (patterns, plain): (Vec<&KeyPattern>, Vec<&KeyPattern>) =
         patterns.iter().partition(|key| key.is_pattern());
     let plain = plain.into_iter().chain(single);
     let named = plain.map(|key| (key.database, key.name.clone().into_bytes()));
     let mut all: BTreeSet<_> = named.collect();
     for key in patterns {
         let mut names = BTreeSet::new();
-        scan(client, key, page, &mut Scan::Names(&mut names)).await?;
+        scan(client, key, page, &mut KeyScan::Names(&mut names)).await?;
         all.extend(names.into_iter().map(|name| (key.database, name)));
     }
     Ok(all)
@@ -155,14 +160,14 @@ pub(super) async fn expand(
 
 /// Counts the keys that match each pattern.
 pub(super) async fn count(
-    client: &mut Client,
-    patterns: &[Key],
+    client: &mut RedisClient,
+    patterns: &[KeyPattern],
     page: i64,
-    metrics: &mut Metrics<'_>,
-) -> Result<(), Error> {
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<(), RespError> {
     for key in patterns {
         let mut count = 0.0;
-        scan(client, key, page, &mut Scan::Count(&mut count)).await?;
+        scan(client, key, page, &mut KeyScan::Count(&mut count)).await?;
         let labels = [("db", &*key.label()), ("key", &*key.name)];
         metrics.gauge(
             "keys_count",
@@ -176,11 +181,11 @@ pub(super) async fn count(
 
 /// Collects the metrics of `keys`.
 pub(super) async fn collect(
-    client: &mut Client,
+    client: &mut RedisClient,
     keys: &BTreeSet<(i64, Vec<u8>)>,
     with_values: bool,
-    metrics: &mut Metrics<'_>,
-) -> Result<(), Error> {
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<(), RespError> {
     let keys: Vec<_> = keys.iter().collect();
     for of_database in keys.chunk_by(|a, b| a.0 == b.0) {
         let database = of_database.first().map_or(0, |(database, _)| *database);
@@ -200,12 +205,12 @@ fn about(words: &[&str], key: &[u8]) -> Command {
 }
 
 async fn collect_from(
-    client: &mut Client,
+    client: &mut RedisClient,
     database: i64,
     names: &[&[u8]],
     with_values: bool,
-    metrics: &mut Metrics<'_>,
-) -> Result<(), Error> {
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<(), RespError> {
     let database = format!("db{database}");
     let scrape: Vec<_> = names
         .iter()
@@ -222,7 +227,7 @@ async fn collect_from(
     let mut sized = Vec::new();
     let mut texts = Vec::new();
     for (index, pair) in replies.chunks_exact(2).enumerate() {
-        if let Reply::Number(bytes) = pair[1] {
+        if let RespReply::Number(bytes) = pair[1] {
             let help = "Memory used by the key, in bytes.";
             metrics.gauge("key_memory_usage_bytes", help, &labels(index), bytes as f64);
         }
@@ -252,10 +257,10 @@ async fn collect_from(
     let replies = client.execute_for_keys(&commands).await?;
     for ((index, command), reply) in sized.into_iter().zip(&replies) {
         match reply {
-            Reply::Number(bytes) if command == "STRLEN" && *bytes as f64 <= VALUE_BYTES => {
+            RespReply::Number(bytes) if command == "STRLEN" && *bytes as f64 <= VALUE_BYTES => {
                 texts.push((index, *bytes as f64));
             }
-            Reply::Number(length) => {
+            RespReply::Number(length) => {
                 metrics.gauge("key_size", SIZE, &labels(index), *length as f64);
             }
             _ => {}
@@ -269,11 +274,11 @@ async fn collect_from(
     let replies = client.execute_for_keys(&commands).await?;
     for ((index, bytes), reply) in texts.into_iter().zip(&replies) {
         // `PFCOUNT` on any other string would increase the server's error counters.
-        if matches!(reply, Reply::Text(value) if value.starts_with(b"HYLL")) {
+        if matches!(reply, RespReply::Text(value) if value.starts_with(b"HYLL")) {
             let counted = client
                 .execute_for_keys(&[about(&["PFCOUNT"], names[index])])
                 .await?;
-            if let Some(Reply::Number(count)) = counted.first() {
+            if let Some(RespReply::Number(count)) = counted.first() {
                 metrics.gauge("key_size", SIZE, &labels(index), *count as f64);
                 continue;
             }
@@ -312,7 +317,7 @@ mod tests {
 
     #[test]
     fn parses_keys_with_databases() {
-        let key = |database, name: &str| Key {
+        let key = |database, name: &str| KeyPattern {
             database,
             name: name.to_owned(),
         };
@@ -325,14 +330,14 @@ mod tests {
                 vec![key(3, "a:*"), key(4, "b,c d")],
             ),
         ] {
-            assert_eq!(Key::parse(text), Ok(keys), "{text}");
+            assert_eq!(KeyPattern::parse(text), Ok(keys), "{text}");
         }
         for (text, why) in [
             ("db0=a=b", "%3D"),
             ("x=a", "invalid database"),
             ("db-1=a", "invalid database"),
         ] {
-            let error = Key::parse(text).unwrap_err().to_string();
+            let error = KeyPattern::parse(text).unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
     }

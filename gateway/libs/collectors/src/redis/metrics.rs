@@ -2,17 +2,17 @@
 
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
-use crate::page::{Labels, Page, number_label};
+use crate::page::{ExpositionWriter, Labels, number_label};
 
 /// The metrics of one collection.
-pub(super) struct Metrics<'a> {
-    page: Page<'a>,
+pub(super) struct RedisMetrics<'a> {
+    page: ExpositionWriter<'a>,
     namespace: &'a str,
 }
 
-impl<'a> Metrics<'a> {
+impl<'a> RedisMetrics<'a> {
     pub(super) fn new(exposition: &'a mut Exposition, namespace: &'a str) -> Self {
-        let page = Page::new(exposition);
+        let page = ExpositionWriter::new(exposition);
         Self { page, namespace }
     }
 

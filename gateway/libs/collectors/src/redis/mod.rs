@@ -17,8 +17,8 @@ mod streams;
 #[cfg(test)]
 mod tests;
 
-pub use address::{Address, AddressError, Password, PasswordError, account};
-pub use keys::{Key, KeyListError};
+pub use address::{AddressError, PasswordError, PasswordSource, RedisAddress, account};
+pub use keys::{KeyListError, KeyPattern};
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -32,10 +32,10 @@ use crate::{
     dial::{Dialer, limited},
     log_once::LogOnce,
 };
-use client::{Access, Client};
-use info::Info;
-use metrics::Metrics;
-use resp::{Error, Reply};
+use client::{ConnectionSettings, RedisClient};
+use info::InfoReply;
+use metrics::RedisMetrics;
+use resp::{RespError, RespReply};
 
 /// Timeout for checking a reused connection, which a firewall or NAT may have dropped silently.
 const KEPT: Duration = Duration::from_secs(1);
@@ -48,29 +48,29 @@ const NAME: &str = "redis_exporter";
 
 /// Options of the Redis collector.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct RedisOptions {
     /// Opens connections.
     pub dialer: Dialer,
     /// The server's address.
-    pub address: Address,
+    pub address: RedisAddress,
     /// The username, unless the address has one.
     pub user: String,
     /// The password, unless the address has one.
-    pub password: Password,
+    pub password: PasswordSource,
     /// Prefix of all metric names.
     pub namespace: String,
     /// Name of the `CONFIG` command, or `None` to skip it.
     pub config_command: Option<String>,
     /// Keys or key patterns whose size and value to expose.
-    pub check_keys: Vec<Key>,
+    pub check_keys: Vec<KeyPattern>,
     /// Literal key names whose size and value to expose.
-    pub check_single_keys: Vec<Key>,
+    pub check_single_keys: Vec<KeyPattern>,
     /// Streams or stream patterns to expose.
-    pub check_streams: Vec<Key>,
+    pub check_streams: Vec<KeyPattern>,
     /// Literal stream names to expose.
-    pub check_single_streams: Vec<Key>,
+    pub check_single_streams: Vec<KeyPattern>,
     /// Patterns whose keys are counted.
-    pub count_keys: Vec<Key>,
+    pub count_keys: Vec<KeyPattern>,
     /// Lua patterns whose captures define key groups.
     pub key_groups: Vec<String>,
     /// Maximum number of key groups to expose.
@@ -101,11 +101,11 @@ pub struct Options {
 
 /// The Redis collector.
 #[derive(Debug)]
-pub struct Redis {
-    options: Options,
-    access: Access,
+pub struct RedisCollector {
+    options: RedisOptions,
+    access: ConnectionSettings,
     key_groups: Vec<String>,
-    kept: Mutex<Option<Client>>,
+    kept: Mutex<Option<RedisClient>>,
     past: Mutex<ScrapeCounters>,
     said: LogOnce,
 }
@@ -117,10 +117,10 @@ struct ScrapeCounters {
     seconds: f64,
 }
 
-impl Redis {
+impl RedisCollector {
     /// Creates the collector.
-    pub fn new(options: Options) -> Self {
-        let access = Access {
+    pub fn new(options: RedisOptions) -> Self {
+        let access = ConnectionSettings {
             dialer: options.dialer.clone(),
             address: options.address.clone(),
             user: options.user.clone(),
@@ -141,7 +141,7 @@ impl Redis {
     /// Collects and writes all metrics. If the server is down, only the status metrics are written.
     pub async fn collect(&self, page: &mut Exposition) {
         let begun = Instant::now();
-        let mut metrics = Metrics::new(page, &self.options.namespace);
+        let mut metrics = RedisMetrics::new(page, &self.options.namespace);
         let reached = self.connect_with_info(&mut metrics).await;
         let is_up = reached.is_ok();
         let looked = match reached {
@@ -167,7 +167,7 @@ impl Redis {
     }
 
     /// Writes the exporter's own scrape metrics.
-    fn write_scrape_status(&self, seconds: f64, metrics: &mut Metrics) {
+    fn write_scrape_status(&self, seconds: f64, metrics: &mut RedisMetrics) {
         let (looks, all_seconds) = {
             let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
             past.looks += 1.0;
@@ -185,9 +185,12 @@ impl Redis {
     }
 
     /// Returns a working connection and the server's `INFO`.
-    async fn connect_with_info(&self, metrics: &mut Metrics<'_>) -> Result<(Client, Info), Error> {
+    async fn connect_with_info(
+        &self,
+        metrics: &mut RedisMetrics<'_>,
+    ) -> Result<(RedisClient, InfoReply), RespError> {
         let begun = Instant::now();
-        let connected = |metrics: &mut Metrics<'_>| {
+        let connected = |metrics: &mut RedisMetrics<'_>| {
             let help = "Time to connect, or to check the reused connection, in seconds.";
             let name = "exporter_last_scrape_connect_time_seconds";
             metrics.gauge(name, help, &[], begun.elapsed().as_secs_f64());
@@ -204,14 +207,18 @@ impl Redis {
             let info = self.info(&mut client, metrics).await?;
             return Ok((client, info));
         }
-        let client = Client::connect(self.access.clone(), self.options.is_cluster).await;
+        let client = RedisClient::connect(self.access.clone(), self.options.is_cluster).await;
         connected(metrics);
         let mut client = client?;
         let info = self.info(&mut client, metrics).await?;
         Ok((client, info))
     }
 
-    async fn info(&self, client: &mut Client, metrics: &mut Metrics<'_>) -> Result<Info, Error> {
+    async fn info(
+        &self,
+        client: &mut RedisClient,
+        metrics: &mut RedisMetrics<'_>,
+    ) -> Result<InfoReply, RespError> {
         if self.options.ping {
             let begun = Instant::now();
             client.execute(&[b"PING"]).await?;
@@ -221,23 +228,23 @@ impl Redis {
         }
         // Servers without INFO sections reject `INFO ALL` or return nothing.
         let all = match client.execute(&[b"INFO", b"ALL"]).await {
-            Err(Error::Broken(why)) => return Err(Error::Broken(why)),
+            Err(RespError::Broken(why)) => return Err(RespError::Broken(why)),
             all => all.ok().and_then(|reply| reply.text()),
         };
         let text = match all.filter(|text| !text.is_empty()) {
             Some(text) => text,
             None => client.execute(&[b"INFO"]).await?.text().unwrap_or_default(),
         };
-        Ok(Info::new(text))
+        Ok(InfoReply::new(text))
     }
 
     /// Writes all enabled metrics. A rejected command omits only its own.
     async fn collect_from(
         &self,
-        client: &mut Client,
-        info: &Info,
-        metrics: &mut Metrics<'_>,
-    ) -> Result<(), Error> {
+        client: &mut RedisClient,
+        info: &InfoReply,
+        metrics: &mut RedisMetrics<'_>,
+    ) -> Result<(), RespError> {
         let options = &self.options;
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs();
@@ -276,7 +283,11 @@ impl Redis {
         self.scripts(client, metrics).await
     }
 
-    async fn keys(&self, client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
+    async fn keys(
+        &self,
+        client: &mut RedisClient,
+        metrics: &mut RedisMetrics<'_>,
+    ) -> Result<(), RespError> {
         let options = &self.options;
         let (patterns, single) = (&options.check_keys, &options.check_single_keys);
         let keys = keys::expand(client, patterns, single, options.page).await?;
@@ -287,7 +298,11 @@ impl Redis {
         streams::collect(client, &streams, metrics).await
     }
 
-    async fn scripts(&self, client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
+    async fn scripts(
+        &self,
+        client: &mut RedisClient,
+        metrics: &mut RedisMetrics<'_>,
+    ) -> Result<(), RespError> {
         if self.options.scripts.is_empty() {
             return Ok(());
         }
@@ -317,7 +332,7 @@ impl Redis {
                         );
                     }
                 }
-                Err(Error::Broken(why)) => return Err(Error::Broken(why)),
+                Err(RespError::Broken(why)) => return Err(RespError::Broken(why)),
                 Err(refused) => failed = Err(refused),
             }
         }
@@ -325,10 +340,14 @@ impl Redis {
     }
 
     /// Logs a rejected command once and returns `None`. Connection errors are propagated.
-    fn part<T>(&self, name: &'static str, result: Result<T, Error>) -> Result<Option<T>, Error> {
+    fn part<T>(
+        &self,
+        name: &'static str,
+        result: Result<T, RespError>,
+    ) -> Result<Option<T>, RespError> {
         let (result, why) = match result {
             Ok(value) => (Some(value), None),
-            Err(Error::Refused(why)) => (None, Some(why)),
+            Err(RespError::Refused(why)) => (None, Some(why)),
             Err(broken) => return Err(broken),
         };
         if self.said.should_log(name, why.as_deref()) {
@@ -340,12 +359,12 @@ impl Redis {
 }
 
 /// Parses the names and values that a script returned.
-fn values(script: &str, answer: &Reply) -> Result<Vec<(String, f64)>, Error> {
+fn values(script: &str, answer: &RespReply) -> Result<Vec<(String, f64)>, RespError> {
     let values = answer.pairs().map(|(key, value)| match value.number() {
         Some(number) => Ok((key, number)),
         None => {
             let why = format!("the script {script} returned a non-numeric value for {key}");
-            Err(Error::Refused(why))
+            Err(RespError::Refused(why))
         }
     });
     values.collect()

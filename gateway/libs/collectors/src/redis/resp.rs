@@ -18,7 +18,7 @@ const DEPTH: usize = 8;
 
 /// A reply from the server.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Reply {
+pub(super) enum RespReply {
     Nothing,
     Number(i64),
     Text(Vec<u8>),
@@ -27,7 +27,7 @@ pub(super) enum Reply {
     Refusal(String),
 }
 
-impl Reply {
+impl RespReply {
     /// The reply as a string, with invalid UTF-8 replaced.
     pub(super) fn text(&self) -> Option<String> {
         match self {
@@ -68,7 +68,7 @@ impl Reply {
 
 /// The reason a command failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Error {
+pub(super) enum RespError {
     /// The server rejected the command.
     #[error("{0}")]
     Refused(String),
@@ -81,13 +81,13 @@ pub(super) enum Error {
 pub(super) type Command = Vec<Vec<u8>>;
 
 /// A connection to one server.
-pub(super) struct Connection {
+pub(super) struct RespConnection {
     stream: BufReader<Stream>,
     limit: Duration,
     broken: Option<String>,
 }
 
-impl Connection {
+impl RespConnection {
     /// Wraps a stream. `limit` is the timeout for each command.
     pub(super) fn new(stream: Stream, limit: Duration) -> Self {
         Self {
@@ -103,20 +103,23 @@ impl Connection {
     }
 
     /// Sends a command and returns its reply.
-    pub(super) async fn execute(&mut self, words: &[&[u8]]) -> Result<Reply, Error> {
+    pub(super) async fn execute(&mut self, words: &[&[u8]]) -> Result<RespReply, RespError> {
         let command = words.iter().map(|word| word.to_vec()).collect();
         let mut replies = self.execute_all(&[command]).await?;
         match replies.pop() {
-            Some(Reply::Refusal(why)) => Err(Error::Refused(why)),
+            Some(RespReply::Refusal(why)) => Err(RespError::Refused(why)),
             Some(reply) => Ok(reply),
-            None => Err(Error::Broken("missing reply".to_owned())),
+            None => Err(RespError::Broken("missing reply".to_owned())),
         }
     }
 
     /// Pipelines several commands and returns their replies.
-    pub(super) async fn execute_all(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Error> {
+    pub(super) async fn execute_all(
+        &mut self,
+        commands: &[Command],
+    ) -> Result<Vec<RespReply>, RespError> {
         if let Some(why) = &self.broken {
-            return Err(Error::Broken(why.clone()));
+            return Err(RespError::Broken(why.clone()));
         }
         // If this future is cancelled, replies remain unread and the connection must not be reused.
         self.broken = Some("an earlier command was cancelled".to_owned());
@@ -128,10 +131,10 @@ impl Connection {
             Err(format!("no reply to {name} within {:?}", self.limit))
         });
         self.broken = asked.as_ref().err().cloned();
-        asked.map_err(Error::Broken)
+        asked.map_err(RespError::Broken)
     }
 
-    async fn exchange(&mut self, commands: &[Command]) -> Result<Vec<Reply>, String> {
+    async fn exchange(&mut self, commands: &[Command]) -> Result<Vec<RespReply>, String> {
         let mut request = Vec::new();
         for words in commands {
             request.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
@@ -151,10 +154,10 @@ impl Connection {
         Ok(replies)
     }
 
-    async fn reply(&mut self) -> Result<Reply, String> {
+    async fn reply(&mut self) -> Result<RespReply, String> {
         let mut left = REPLY_BYTES;
         // Incomplete arrays, each with its number of missing elements.
-        let mut open: Vec<(usize, Vec<Reply>)> = Vec::new();
+        let mut open: Vec<(usize, Vec<RespReply>)> = Vec::new();
         loop {
             let line = self.line(&mut left).await?;
             let (kind, rest) = line.split_at_checked(1).unwrap_or_default();
@@ -163,15 +166,15 @@ impl Connection {
                 number.map_err(|_| format!("invalid RESP reply: {line:?}"))
             };
             let mut reply = match kind {
-                "+" => Reply::Text(rest.as_bytes().to_vec()),
-                "-" => Reply::Refusal(rest.to_owned()),
-                ":" => Reply::Number(number()?),
+                "+" => RespReply::Text(rest.as_bytes().to_vec()),
+                "-" => RespReply::Refusal(rest.to_owned()),
+                ":" => RespReply::Number(number()?),
                 "$" => match u64::try_from(number()?) {
-                    Ok(length) => Reply::Text(self.bytes(length, &mut left).await?),
-                    Err(_) => Reply::Nothing,
+                    Ok(length) => RespReply::Text(self.bytes(length, &mut left).await?),
+                    Err(_) => RespReply::Nothing,
                 },
                 "*" => match usize::try_from(number()?) {
-                    Ok(0) => Reply::List(Vec::new()),
+                    Ok(0) => RespReply::List(Vec::new()),
                     Ok(_) if open.len() == DEPTH => {
                         return Err(format!("reply is nested more than {DEPTH} levels deep"));
                     }
@@ -179,7 +182,7 @@ impl Connection {
                         open.push((length, Vec::new()));
                         continue;
                     }
-                    Err(_) => Reply::Nothing,
+                    Err(_) => RespReply::Nothing,
                 },
                 _ => {
                     return Err(format!("invalid RESP reply: {line:?}"));
@@ -194,7 +197,7 @@ impl Connection {
                 if *lacks > 0 {
                     break;
                 }
-                reply = Reply::List(std::mem::take(items));
+                reply = RespReply::List(std::mem::take(items));
                 open.pop();
             }
         }
@@ -241,12 +244,12 @@ mod tests {
     use super::*;
 
     /// Parses `bytes` as a reply.
-    async fn read(bytes: &[u8]) -> Result<Reply, Error> {
+    async fn read(bytes: &[u8]) -> Result<RespReply, RespError> {
         let (mut server, client) = duplex(1 << 16);
         server.write_all(bytes).await.unwrap();
         server.shutdown().await.unwrap();
         let stream = Box::new(client);
-        let answer = Connection::new(stream, Duration::from_secs(5))
+        let answer = RespConnection::new(stream, Duration::from_secs(5))
             .execute(&[b"PING"])
             .await;
         drop(server);
@@ -255,19 +258,19 @@ mod tests {
 
     #[tokio::test]
     async fn parses_replies() {
-        let text = |text: &str| Reply::Text(text.into());
+        let text = |text: &str| RespReply::Text(text.into());
         for (bytes, reply) in [
             ("+PONG\r\n", text("PONG")),
-            (":-3\r\n", Reply::Number(-3)),
-            ("$-1\r\n", Reply::Nothing),
-            ("*-1\r\n", Reply::Nothing),
+            (":-3\r\n", RespReply::Number(-3)),
+            ("$-1\r\n", RespReply::Nothing),
+            ("*-1\r\n", RespReply::Nothing),
             ("$4\r\na\r\nb\r\n", text("a\r\nb")),
-            ("*0\r\n", Reply::List(Vec::new())),
+            ("*0\r\n", RespReply::List(Vec::new())),
             (
                 "*3\r\n*1\r\n:1\r\n*0\r\n$1\r\nx\r\n",
-                Reply::List(vec![
-                    Reply::List(vec![Reply::Number(1)]),
-                    Reply::List(Vec::new()),
+                RespReply::List(vec![
+                    RespReply::List(vec![RespReply::Number(1)]),
+                    RespReply::List(Vec::new()),
                     text("x"),
                 ]),
             ),
@@ -296,13 +299,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn hung_server_times_out_only_once() {
         let (_server, client) = duplex(1 << 10);
-        let mut connection = Connection::new(Box::new(client), Duration::from_secs(5));
+        let mut connection = RespConnection::new(Box::new(client), Duration::from_secs(5));
         let begun = tokio::time::Instant::now();
         for _ in 0..3 {
             let error = connection.execute(&[b"INFO"]).await.unwrap_err();
             assert_eq!(
                 error,
-                Error::Broken("no reply to INFO within 5s".to_owned())
+                RespError::Broken("no reply to INFO within 5s".to_owned())
             );
         }
         assert_eq!(begun.elapsed(), Duration::from_secs(5));

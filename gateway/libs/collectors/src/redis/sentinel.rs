@@ -1,13 +1,13 @@
 //! Redis Sentinel metrics about monitored masters.
 
 use super::{
-    client::Client,
-    metrics::Metrics,
-    resp::{Error, Reply},
+    client::RedisClient,
+    metrics::RedisMetrics,
+    resp::{RespError, RespReply},
 };
 
 /// Writes an `INFO` field if it is specific to Sentinel, and returns whether it is.
-pub(super) fn field(name: &str, value: &str, metrics: &mut Metrics) -> bool {
+pub(super) fn field(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
     let help = match name {
         "sentinel_masters" => "Number of masters that the sentinel monitors.",
         "sentinel_tilt" => "Whether the sentinel is in TILT mode.",
@@ -21,7 +21,7 @@ pub(super) fn field(name: &str, value: &str, metrics: &mut Metrics) -> bool {
 }
 
 /// Writes a master: `master0:name=a,status=ok,address=10.0.0.1:6379,slaves=1,sentinels=5`.
-fn master(name: &str, value: &str, metrics: &mut Metrics) -> bool {
+fn master(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
     let is_one = name
         .strip_prefix("master")
         .is_some_and(|rest| rest.starts_with(|letter: char| letter.is_ascii_digit()));
@@ -53,16 +53,24 @@ fn master(name: &str, value: &str, metrics: &mut Metrics) -> bool {
 }
 
 /// Collects the settings, sentinels and replicas of each master.
-pub(super) async fn collect(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
+pub(super) async fn collect(
+    client: &mut RedisClient,
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<(), RespError> {
     let masters = client.execute(&[b"SENTINEL", b"MASTERS"]).await?;
     for master in masters.list() {
-        let get = |name: &str| master.get(name).and_then(Reply::text);
+        let get = |name: &str| master.get(name).and_then(RespReply::text);
         let (Some(name), Some(ip), Some(port)) = (get("name"), get("ip"), get("port")) else {
             continue;
         };
         let address = format!("{ip}:{port}");
         let labels = [("master_name", &*name), ("master_address", &*address)];
-        let number = |name: &str| master.get(name).and_then(Reply::number).unwrap_or_default();
+        let number = |name: &str| {
+            master
+                .get(name)
+                .and_then(RespReply::number)
+                .unwrap_or_default()
+        };
         for (metric, help, value) in [
             (
                 "sentinel_master_setting_ckquorum",
@@ -103,7 +111,7 @@ pub(super) async fn collect(client: &mut Client, metrics: &mut Metrics<'_>) -> R
             .await;
         let (has_quorum, message) = match asked {
             Ok(reply) => (1.0, reply.text().unwrap_or_default()),
-            Err(Error::Refused(why)) => (0.0, why),
+            Err(RespError::Refused(why)) => (0.0, why),
             Err(broken) => return Err(broken),
         };
         metrics.gauge(
@@ -129,7 +137,11 @@ pub(super) async fn collect(client: &mut Client, metrics: &mut Metrics<'_>) -> R
 }
 
 /// Counts a master's sentinels or replicas that are not flagged as down.
-async fn count_healthy(client: &mut Client, of: &[u8], master: &str) -> Result<f64, Error> {
+async fn count_healthy(
+    client: &mut RedisClient,
+    of: &[u8],
+    master: &str,
+) -> Result<f64, RespError> {
     let all = client
         .execute(&[b"SENTINEL", of, master.as_bytes()])
         .await?;

@@ -1,22 +1,22 @@
 //! Collects from commands other than `INFO`: configuration, slow log, latency and clients.
 
 use super::{
-    client::Client,
-    info::{Info, field},
-    metrics::Metrics,
-    resp::{Error, Reply},
+    client::RedisClient,
+    info::{InfoReply, field},
+    metrics::RedisMetrics,
+    resp::{RespError, RespReply},
 };
 
 /// Exposes selected configuration parameters and returns the number of databases, if the server
 /// reports it.
 pub(super) async fn settings(
-    client: &mut Client,
+    client: &mut RedisClient,
     command: &str,
-    metrics: &mut Metrics<'_>,
-) -> Result<Option<i64>, Error> {
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<Option<i64>, RespError> {
     let settings = client.execute(&[command.as_bytes(), b"GET", b"*"]).await?;
     for name in ["io-threads", "maxclients", "maxmemory", "repl-backlog-size"] {
-        if let Some(value) = settings.get(name).and_then(Reply::number) {
+        if let Some(value) = settings.get(name).and_then(RespReply::number) {
             let metric = format!("config_{}", name.replace('-', "_"));
             metrics.gauge(
                 &metric,
@@ -27,7 +27,7 @@ pub(super) async fn settings(
         }
     }
     let limits = settings.get("client-output-buffer-limit");
-    let limits = limits.and_then(Reply::text).unwrap_or_default();
+    let limits = limits.and_then(RespReply::text).unwrap_or_default();
     let limits: Vec<&str> = limits.split(' ').collect();
     // "normal 0 0 0 slave 268435456 67108864 60": class, hard limit, soft limit, soft limit
     // duration.
@@ -52,19 +52,26 @@ pub(super) async fn settings(
     }
     Ok(settings
         .get("databases")
-        .and_then(Reply::number)
+        .and_then(RespReply::number)
         .map(|count| count as i64))
 }
 
 /// Exposes the length of the slow log and its latest entry.
-pub(super) async fn slow_log(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
-    if let Reply::Number(length) = client.execute(&[b"SLOWLOG", b"LEN"]).await? {
+pub(super) async fn slow_log(
+    client: &mut RedisClient,
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<(), RespError> {
+    if let RespReply::Number(length) = client.execute(&[b"SLOWLOG", b"LEN"]).await? {
         let help = "Number of entries in the slow log.";
         metrics.gauge("slowlog_length", help, &[], length as f64);
     }
     let last = client.execute(&[b"SLOWLOG", b"GET", b"1"]).await?;
-    let last = last.list().first().map_or(&[][..], Reply::list);
-    let number = |index: usize| last.get(index).and_then(Reply::number).unwrap_or_default();
+    let last = last.list().first().map_or(&[][..], RespReply::list);
+    let number = |index: usize| {
+        last.get(index)
+            .and_then(RespReply::number)
+            .unwrap_or_default()
+    };
     let help = "ID of the latest slow log entry.";
     metrics.gauge("slowlog_last_id", help, &[], number(0));
     let help = "Execution time of the latest slow command in seconds.";
@@ -78,7 +85,10 @@ pub(super) async fn slow_log(client: &mut Client, metrics: &mut Metrics<'_>) -> 
 }
 
 /// Exposes the latest latency spike of each event.
-pub(super) async fn spikes(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
+pub(super) async fn spikes(
+    client: &mut RedisClient,
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<(), RespError> {
     let latest = client.execute(&[b"LATENCY", b"LATEST"]).await?;
     for event in latest.list() {
         let [name, at, milliseconds, ..] = event.list() else {
@@ -105,16 +115,16 @@ pub(super) async fn spikes(client: &mut Client, metrics: &mut Metrics<'_>) -> Re
 
 /// Exposes a latency histogram per command.
 pub(super) async fn latencies(
-    client: &mut Client,
-    info: &Info,
-    metrics: &mut Metrics<'_>,
-) -> Result<(), Error> {
+    client: &mut RedisClient,
+    info: &InfoReply,
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<(), RespError> {
     let all = client.execute(&[b"LATENCY", b"HISTOGRAM"]).await?;
     for (command, about) in all.pairs() {
-        let Some(calls) = about.get("calls").and_then(Reply::number) else {
+        let Some(calls) = about.get("calls").and_then(RespReply::number) else {
             continue;
         };
-        let buckets = about.get("histogram_usec").map_or(&[][..], Reply::list);
+        let buckets = about.get("histogram_usec").map_or(&[][..], RespReply::list);
         let buckets = buckets.chunks_exact(2).filter_map(|pair| {
             let (bound, count) = (pair[0].number()?, pair[1].number()?);
             Some((bound, count))
@@ -132,17 +142,20 @@ pub(super) async fn latencies(
 
 /// Exposes the output of `CLUSTER INFO`.
 pub(super) async fn cluster(
-    client: &mut Client,
-    info: &Info,
-    metrics: &mut Metrics<'_>,
-) -> Result<(), Error> {
+    client: &mut RedisClient,
+    info: &InfoReply,
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<(), RespError> {
     let state = client.execute(&[b"CLUSTER", b"INFO"]).await?;
-    Info::new(state.text().unwrap_or_default()).write_plain(info, metrics);
+    InfoReply::new(state.text().unwrap_or_default()).write_plain(info, metrics);
     Ok(())
 }
 
 /// Exposes Tile38's extended server statistics.
-pub(super) async fn tile38(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
+pub(super) async fn tile38(
+    client: &mut RedisClient,
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<(), RespError> {
     let server = client.execute(&[b"SERVER", b"EXT"]).await?;
     for (name, value) in server.pairs() {
         let name = if name.starts_with("tile38_") {
@@ -157,11 +170,11 @@ pub(super) async fn tile38(client: &mut Client, metrics: &mut Metrics<'_>) -> Re
 
 /// Exposes metrics for each connected client. `now` is in Unix seconds.
 pub(super) async fn clients(
-    client: &mut Client,
+    client: &mut RedisClient,
     with_port: bool,
     now: u64,
-    metrics: &mut Metrics<'_>,
-) -> Result<(), Error> {
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<(), RespError> {
     let list = client.execute(&[b"CLIENT", b"LIST"]).await?;
     for line in list.text().unwrap_or_default().lines() {
         one_client(line, with_port, now, metrics);
@@ -170,7 +183,7 @@ pub(super) async fn clients(
 }
 
 /// Parses a line such as `id=11 addr=127.0.0.1:63508 name= age=6321 idle=6320 flags=N db=0 resp=2`.
-fn one_client(line: &str, with_port: bool, now: u64, metrics: &mut Metrics) {
+fn one_client(line: &str, with_port: bool, now: u64, metrics: &mut RedisMetrics) {
     let get = |name: &str| {
         let mut pairs = line.split(' ').filter_map(|pair| pair.split_once('='));
         pairs.find_map(|(found, value)| (found == name).then_some(value))

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use super::{
-    client::Client,
-    metrics::Metrics,
-    resp::{Error, Reply},
+    client::RedisClient,
+    metrics::RedisMetrics,
+    resp::{RespError, RespReply},
 };
 
 /// Collects metrics for each `(database, key)` in `streams`.
 pub(super) async fn collect(
-    client: &mut Client,
+    client: &mut RedisClient,
     streams: &BTreeSet<(i64, Vec<u8>)>,
-    metrics: &mut Metrics<'_>,
-) -> Result<(), Error> {
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<(), RespError> {
     for (database, stream) in streams {
         client.select(*database).await?;
         let Some(about) = xinfo(client, &[b"STREAM", stream]).await? else {
@@ -67,7 +67,7 @@ pub(super) async fn collect(
             metrics.gauge(name, help, &labels, value);
         }
         let groups = xinfo(client, &[b"GROUPS", stream]).await?;
-        for about in groups.iter().flat_map(Reply::list) {
+        for about in groups.iter().flat_map(RespReply::list) {
             group(client, stream, about, labels, metrics).await?;
         }
     }
@@ -75,13 +75,16 @@ pub(super) async fn collect(
 }
 
 async fn group(
-    client: &mut Client,
+    client: &mut RedisClient,
     stream: &[u8],
-    about: &Reply,
+    about: &RespReply,
     [database, scrape]: [(&str, &str); 2],
-    metrics: &mut Metrics<'_>,
-) -> Result<(), Error> {
-    let group = about.get("name").and_then(Reply::text).unwrap_or_default();
+    metrics: &mut RedisMetrics<'_>,
+) -> Result<(), RespError> {
+    let group = about
+        .get("name")
+        .and_then(RespReply::text)
+        .unwrap_or_default();
     let labels = [database, scrape, ("group", &*group)];
     for (name, help, value) in [
         (
@@ -113,8 +116,11 @@ async fn group(
         metrics.gauge(name, help, &labels, value);
     }
     let consumers = xinfo(client, &[b"CONSUMERS", stream, group.as_bytes()]).await?;
-    for about in consumers.iter().flat_map(Reply::list) {
-        let consumer = about.get("name").and_then(Reply::text).unwrap_or_default();
+    for about in consumers.iter().flat_map(RespReply::list) {
+        let consumer = about
+            .get("name")
+            .and_then(RespReply::text)
+            .unwrap_or_default();
         let labels = [
             database,
             scrape,
@@ -138,22 +144,25 @@ async fn group(
 }
 
 /// Runs an `XINFO` subcommand. Returns `None` if the stream does not exist.
-async fn xinfo(client: &mut Client, words: &[&[u8]]) -> Result<Option<Reply>, Error> {
+async fn xinfo(client: &mut RedisClient, words: &[&[u8]]) -> Result<Option<RespReply>, RespError> {
     // The key follows the subcommand, which is where cluster routing expects it.
     let words = [b"XINFO" as &[u8]].into_iter().chain(words.iter().copied());
     let command = words.map(<[u8]>::to_vec).collect();
     let mut replies = client.execute_for_keys(&[command]).await?;
     let reply = replies.pop();
-    Ok(reply.filter(|reply| matches!(reply, Reply::List(_))))
+    Ok(reply.filter(|reply| matches!(reply, RespReply::List(_))))
 }
 
-fn number(about: &Reply, name: &str) -> f64 {
-    about.get(name).and_then(Reply::number).unwrap_or_default()
+fn number(about: &RespReply, name: &str) -> f64 {
+    about
+        .get(name)
+        .and_then(RespReply::number)
+        .unwrap_or_default()
 }
 
 /// Extracts the timestamp from an ID such as `1638006862416-0`.
-fn id(reply: Option<&Reply>) -> f64 {
-    let text = reply.and_then(Reply::text).unwrap_or_default();
+fn id(reply: Option<&RespReply>) -> f64 {
+    let text = reply.and_then(RespReply::text).unwrap_or_default();
     let time = text.split('-').next().unwrap_or_default();
     time.parse().unwrap_or_default()
 }

@@ -45,7 +45,7 @@ db0:keys=5,expires=1,avg_ttl=2000,subexpiry=3
 ";
 
 /// A mock server's replies and the commands it received.
-struct Script {
+struct ReplyScript {
     answer: fn(&str) -> String,
     asked: Mutex<Vec<String>>,
     connections: AtomicUsize,
@@ -59,7 +59,7 @@ fn list(items: &[String]) -> String {
     format!("*{}\r\n{}", items.len(), items.concat())
 }
 
-fn texts(items: &[&str]) -> String {
+fn string_array(items: &[&str]) -> String {
     list(&items.iter().map(|item| text(item)).collect::<Vec<_>>())
 }
 
@@ -72,7 +72,7 @@ fn master(command: &str) -> String {
         "INFO ALL" => text(INFO),
         "CONFIG GET *" => {
             let limits = "normal 0 0 0 slave 268435456 67108864 60";
-            texts(&[
+            string_array(&[
                 "databases",
                 "2",
                 "maxclients",
@@ -93,8 +93,8 @@ fn master(command: &str) -> String {
         }
         "SLOWLOG LEN" => ":1\r\n".to_owned(),
         "SLOWLOG GET 1" => "*1\r\n*3\r\n:6\r\n:1700\r\n:20138\r\n".to_owned(),
-        "SCAN 0 MATCH key* COUNT 10" => list(&[text("7"), texts(&["key1", "key2"])]),
-        "SCAN 7 MATCH key* COUNT 10" => list(&[text("0"), texts(&["key2", "key3"])]),
+        "SCAN 0 MATCH key* COUNT 10" => list(&[text("7"), string_array(&["key1", "key2"])]),
+        "SCAN 7 MATCH key* COUNT 10" => list(&[text("0"), string_array(&["key2", "key3"])]),
         "TYPE key1" | "TYPE key2" => "+string\r\n".to_owned(),
         "TYPE key3" => "+list\r\n".to_owned(),
         "STRLEN key1" | "LLEN key3" => ":4\r\n".to_owned(),
@@ -103,7 +103,7 @@ fn master(command: &str) -> String {
         "GET key2" => text("HYLL.....\0"),
         "PFCOUNT key2" => ":42\r\n".to_owned(),
         command if command.starts_with("MEMORY USAGE") => ":64\r\n".to_owned(),
-        command if command.starts_with("EVAL return 1") => texts(&["jobs", "3"]),
+        command if command.starts_with("EVAL return 1") => string_array(&["jobs", "3"]),
         command if command.starts_with("EVAL ") => {
             let group = format!("*3\r\n{}:3\r\n:192\r\n", text("key"));
             list(&[text("0"), list(&[group])])
@@ -112,7 +112,7 @@ fn master(command: &str) -> String {
     }
 }
 
-impl Script {
+impl ReplyScript {
     fn new(answer: fn(&str) -> String) -> Arc<Self> {
         Arc::new(Self {
             answer,
@@ -143,12 +143,12 @@ impl Script {
         }
     }
 
-    fn options(self: &Arc<Self>) -> Options {
-        Options {
+    fn options(self: &Arc<Self>) -> RedisOptions {
+        RedisOptions {
             dialer: self.dialer(),
-            address: Address::parse("redis://me:secret@cache").unwrap(),
+            address: RedisAddress::parse("redis://me:secret@cache").unwrap(),
             user: String::new(),
-            password: Password::None,
+            password: PasswordSource::None,
             namespace: "redis".to_owned(),
             config_command: Some("CONFIG".to_owned()),
             check_keys: Vec::new(),
@@ -188,7 +188,7 @@ async fn read(stream: &mut BufReader<DuplexStream>) -> Option<String> {
     Some(words.join(" "))
 }
 
-async fn scrape(redis: &Redis) -> String {
+async fn scrape(redis: &RedisCollector) -> String {
     let mut page = Exposition::new();
     redis.collect(&mut page).await;
     page.finish()
@@ -205,10 +205,10 @@ fn assert_has_lines(text: &str, lines: &[&str]) {
 
 #[tokio::test]
 async fn metrics_match_redis_exporter() {
-    let script = Script::new(master);
-    let redis = Redis::new(Options {
-        check_keys: Key::parse("key*").unwrap(),
-        count_keys: Key::parse("key*").unwrap(),
+    let script = ReplyScript::new(master);
+    let redis = RedisCollector::new(RedisOptions {
+        check_keys: KeyPattern::parse("key*").unwrap(),
+        count_keys: KeyPattern::parse("key*").unwrap(),
         key_groups: vec!["^(key)".to_owned()],
         scripts: vec![("jobs.lua".to_owned(), "return 1".to_owned())],
         ..script.options()
@@ -260,29 +260,29 @@ async fn metrics_match_redis_exporter() {
 
 #[tokio::test]
 async fn denied_command_omits_only_its_metrics() {
-    let script = Script::new(|command| match command {
+    let script = ReplyScript::new(|command| match command {
         "INFO" => text("# Server\nuptime_in_seconds:1\n"),
         "AUTH me secret" => "+OK\r\n".to_owned(),
         _ => "-NOPERM no permissions\r\n".to_owned(),
     });
-    let text = scrape(&Redis::new(script.options())).await;
+    let text = scrape(&RedisCollector::new(script.options())).await;
     assert_has_lines(&text, &["redis_up 1", "redis_uptime_in_seconds 1"]);
 }
 
 #[tokio::test]
 async fn distinguishes_wrong_password_from_lost_connection() {
-    let refuses = Script::new(|_| "-WRONGPASS invalid username-password pair\r\n".to_owned());
-    let text = scrape(&Redis::new(refuses.options())).await;
+    let refuses = ReplyScript::new(|_| "-WRONGPASS invalid username-password pair\r\n".to_owned());
+    let text = scrape(&RedisCollector::new(refuses.options())).await;
     let error = "err=\"WRONGPASS invalid username-password pair\"} 1";
     assert_has_lines(&text, &["redis_up 0"]);
     assert!(text.contains(error) && !text.contains("secret"), "{text}");
 
     // The server closes the connection during each scrape. The next scrape must still work.
-    let closes = Script::new(|command| match command {
+    let closes = ReplyScript::new(|command| match command {
         "SLOWLOG LEN" => String::new(),
         command => master(command),
     });
-    let redis = Redis::new(closes.options());
+    let redis = RedisCollector::new(closes.options());
     for _ in 0..2 {
         let text = scrape(&redis).await;
         assert_has_lines(&text, &["redis_up 1", "redis_memory_used_bytes 1024"]);
@@ -293,7 +293,7 @@ async fn distinguishes_wrong_password_from_lost_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn hung_server_is_reported_down_within_scrape_timeout() {
-    let redis = Redis::new(Options {
+    let redis = RedisCollector::new(RedisOptions {
         dialer: Dialer::new(|_| {
             Box::pin(async {
                 let (server, client) = duplex(1 << 10);
@@ -304,7 +304,7 @@ async fn hung_server_is_reported_down_within_scrape_timeout() {
                 Ok(Box::new(client) as Stream)
             })
         }),
-        ..Script::new(master).options()
+        ..ReplyScript::new(master).options()
     });
     let begun = Instant::now();
     assert_has_lines(&scrape(&redis).await, &["redis_up 0"]);
@@ -314,7 +314,7 @@ async fn hung_server_is_reported_down_within_scrape_timeout() {
 #[tokio::test]
 async fn cluster_keys_are_read_from_their_node() {
     // Each node serves its own key and redirects the others.
-    let script = Script::new(|command| match command {
+    let script = ReplyScript::new(|command| match command {
         "CLUSTER SLOTS" => {
             let range = |first, port| {
                 let node = format!("*2\r\n{}:{port}\r\n", text("10.0.0.1"));
@@ -326,7 +326,7 @@ async fn cluster_keys_are_read_from_their_node() {
         command => master(command),
     });
     let mut options = script.options();
-    let (member, first) = (Script::new(master), options.dialer.clone());
+    let (member, first) = (ReplyScript::new(master), options.dialer.clone());
     options.dialer = Dialer::new(move |place| -> DialFuture {
         let (member, first, place) = (member.dialer(), first.clone(), place.to_owned());
         Box::pin(async move {
@@ -338,10 +338,10 @@ async fn cluster_keys_are_read_from_their_node() {
             Ok(dialer.dial(&place, LIMIT).await?)
         })
     });
-    let redis = Redis::new(Options {
+    let redis = RedisCollector::new(RedisOptions {
         is_cluster: true,
-        check_single_keys: Key::parse("key1").unwrap(),
-        count_keys: Key::parse("key*").unwrap(),
+        check_single_keys: KeyPattern::parse("key1").unwrap(),
+        count_keys: KeyPattern::parse("key*").unwrap(),
         ..options
     });
     assert_has_lines(
@@ -355,10 +355,10 @@ async fn cluster_keys_are_read_from_their_node() {
 
 #[test]
 fn cluster_fields_repeated_in_info_are_exposed_once() {
-    let info = info::Info::new("# Cluster Info\r\ncluster_state:ok\r\n".to_owned());
-    let cluster = info::Info::new("cluster_state:ok\r\ncluster_known_nodes:3\r\n".to_owned());
+    let info = info::InfoReply::new("# Cluster Info\r\ncluster_state:ok\r\n".to_owned());
+    let cluster = info::InfoReply::new("cluster_state:ok\r\ncluster_known_nodes:3\r\n".to_owned());
     let mut exposition = Exposition::new();
-    let mut metrics = Metrics::new(&mut exposition, "redis");
+    let mut metrics = RedisMetrics::new(&mut exposition, "redis");
     info.write(0, false, &mut metrics);
     cluster.write_plain(&info, &mut metrics);
     let text = exposition.finish();

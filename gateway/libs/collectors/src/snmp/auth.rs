@@ -7,22 +7,22 @@ use async_snmp::{
 };
 use syntax::Secret;
 
-use super::{ConfigError, DeviceError, yaml::Node};
+use super::{ConfigError, DeviceError, yaml::YamlNode};
 
 /// An entry of `auths`.
 #[derive(Clone, Debug)]
-pub(super) struct Auth {
-    pub(super) version: Version,
+pub(super) struct AuthConfig {
+    pub(super) version: SnmpVersion,
     community: Secret,
     user: String,
-    security: Security,
+    security: SecurityLevel,
     context: String,
     /// Cached, because deriving keys from passwords is deliberately slow.
     keys: OnceLock<Result<MasterKeys, String>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Version {
+pub(super) enum SnmpVersion {
     V1,
     V2,
     V3,
@@ -30,14 +30,14 @@ pub(super) enum Version {
 
 /// The SNMPv3 security level.
 #[derive(Clone, Debug)]
-enum Security {
+enum SecurityLevel {
     None,
-    Signed(Protection<AuthProtocol>),
-    Encrypted(Protection<AuthProtocol>, Protection<PrivProtocol>),
+    Signed(UsmSecret<AuthProtocol>),
+    Encrypted(UsmSecret<AuthProtocol>, UsmSecret<PrivProtocol>),
 }
 
 #[derive(Clone, Debug)]
-struct Protection<P> {
+struct UsmSecret<P> {
     protocol: P,
     password: Secret,
 }
@@ -63,8 +63,8 @@ const ENCRYPTION: [(&str, PrivProtocol); 6] = [
     ("AES256C", PrivProtocol::Aes256Reeder),
 ];
 
-impl Auth {
-    pub(super) fn read(node: &Node) -> Result<Self, ConfigError> {
+impl AuthConfig {
+    pub(super) fn read(node: &YamlNode) -> Result<Self, ConfigError> {
         let fields = node.fields(&[
             "community",
             "security_level",
@@ -81,18 +81,18 @@ impl Auth {
             field => field.text(),
         };
         let version = match fields.get("version").parse("1, 2 or 3", 2)? {
-            1 => Version::V1,
-            2 => Version::V2,
-            3 => Version::V3,
+            1 => SnmpVersion::V1,
+            2 => SnmpVersion::V2,
+            3 => SnmpVersion::V3,
             _ => return Err(fields.get("version").invalid("must be 1, 2 or 3")),
         };
         let user = fields.get("username").text()?;
         let security = match version {
-            Version::V1 | Version::V2 => Security::None,
-            Version::V3 if user.is_empty() => {
+            SnmpVersion::V1 | SnmpVersion::V2 => SecurityLevel::None,
+            SnmpVersion::V3 if user.is_empty() => {
                 return Err(fields.get("username").invalid("is required for version 3"));
             }
-            Version::V3 => {
+            SnmpVersion::V3 => {
                 let signing = || {
                     let chosen = or("auth_protocol", "MD5")?;
                     protection(
@@ -113,9 +113,9 @@ impl Auth {
                     )
                 };
                 match &*or("security_level", "noAuthNoPriv")? {
-                    "noAuthNoPriv" => Security::None,
-                    "authNoPriv" => Security::Signed(signing()?),
-                    "authPriv" => Security::Encrypted(signing()?, encryption()?),
+                    "noAuthNoPriv" => SecurityLevel::None,
+                    "authNoPriv" => SecurityLevel::Signed(signing()?),
+                    "authPriv" => SecurityLevel::Encrypted(signing()?, encryption()?),
                     _ => {
                         let why = "must be noAuthNoPriv, authNoPriv or authPriv";
                         return Err(fields.get("security_level").invalid(why));
@@ -137,13 +137,13 @@ impl Auth {
     pub(super) fn client(&self, context: Option<&str>) -> Result<async_snmp::Auth, DeviceError> {
         let community = self.community.expose();
         match self.version {
-            Version::V1 => return Ok(async_snmp::Auth::v1(community)),
-            Version::V2 => return Ok(async_snmp::Auth::v2c(community)),
-            Version::V3 => {}
+            SnmpVersion::V1 => return Ok(async_snmp::Auth::v1(community)),
+            SnmpVersion::V2 => return Ok(async_snmp::Auth::v2c(community)),
+            SnmpVersion::V3 => {}
         }
         let context = context.unwrap_or(&self.context).as_bytes().to_vec();
         let user = UsmConfig::new(self.user.as_bytes().to_vec()).context_name(context);
-        if let Security::None = self.security {
+        if let SecurityLevel::None = self.security {
             return Ok(user.into());
         }
         let keys = self
@@ -158,7 +158,7 @@ impl Auth {
     /// Returns the salt state if the privacy protocol is DES.
     pub(super) fn salts(&self) -> Option<DesSaltState> {
         match &self.security {
-            Security::Encrypted(_, Protection { protocol, .. })
+            SecurityLevel::Encrypted(_, UsmSecret { protocol, .. })
                 if *protocol == PrivProtocol::Des =>
             {
                 SALTS.clone()
@@ -176,7 +176,7 @@ static SALTS: LazyLock<Option<DesSaltState>> = LazyLock::new(|| {
     DesSaltState::restart(before, |_| Ok::<_, std::io::Error>(())).ok()
 });
 
-impl Security {
+impl SecurityLevel {
     fn keys(&self) -> Result<MasterKeys, String> {
         let (signing, encryption) = match self {
             Self::None => return Err("no password is configured".to_owned()),
@@ -184,7 +184,7 @@ impl Security {
             Self::Encrypted(signing, encryption) => (signing, Some(encryption)),
         };
         let mut keys = MasterKeys::new(signing.protocol, signing.password.expose().as_bytes());
-        if let Some(Protection { protocol, password }) = encryption {
+        if let Some(UsmSecret { protocol, password }) = encryption {
             keys = keys.and_then(|keys| keys.with_privacy(*protocol, password.expose().as_bytes()));
         }
         keys.map_err(|error| error.to_string())
@@ -192,11 +192,11 @@ impl Security {
 }
 
 fn protection<P: Copy>(
-    field: &Node,
+    field: &YamlNode,
     chosen: &str,
     known: &[(&str, P)],
-    password: &Node,
-) -> Result<Protection<P>, ConfigError> {
+    password: &YamlNode,
+) -> Result<UsmSecret<P>, ConfigError> {
     let protocol = known.iter().find(|(name, _)| *name == chosen);
     let Some((_, protocol)) = protocol else {
         let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
@@ -207,7 +207,7 @@ fn protection<P: Copy>(
         let why = format!("must have at least {PASSWORD_BYTES_MIN} characters, as SNMPv3 requires");
         return Err(password.invalid(why));
     }
-    Ok(Protection {
+    Ok(UsmSecret {
         protocol: *protocol,
         password: Secret::new(text),
     })

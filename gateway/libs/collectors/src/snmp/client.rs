@@ -18,8 +18,8 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::{
-    auth::{Auth, Version},
-    config::Requests,
+    auth::{AuthConfig, SnmpVersion},
+    config::WalkParams,
 };
 use crate::BoxError;
 
@@ -140,18 +140,18 @@ pub(super) struct PacketCounts {
 }
 
 /// A connection to a device.
-pub(super) struct Device {
+pub(super) struct DeviceClient {
     client: Client<CountingTransport>,
-    version: Version,
+    version: SnmpVersion,
     pub(super) sent: Arc<PacketCounts>,
 }
 
-impl Device {
+impl DeviceClient {
     pub(super) async fn connect(
         place: &DeviceAddress,
-        auth: &Auth,
+        auth: &AuthConfig,
         context: Option<&str>,
-        requests: &Requests,
+        requests: &WalkParams,
         engines: Arc<EngineCache>,
     ) -> Result<Self, DeviceError> {
         let transport = timeout(CONNECT_TIMEOUT, place.connect(requests.takes_any_source)).await;
@@ -196,7 +196,7 @@ impl Device {
     /// Gets the objects with these OIDs, omitting those that the device does not have.
     pub(super) async fn get(&self, oids: &[Oid]) -> Result<Vec<VarBind>, DeviceError> {
         let mut found = Vec::new();
-        if self.version == Version::V1 {
+        if self.version == SnmpVersion::V1 {
             // In SNMPv1, one missing object fails the whole request.
             for oid in oids {
                 match self.client.get(oid).await {

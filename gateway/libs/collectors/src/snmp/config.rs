@@ -6,7 +6,7 @@ use async_snmp::Oid;
 use regex::Regex;
 use syntax::stdlib::parse_yaml_texts;
 
-use super::{auth::Auth, text::Type, yaml::Node};
+use super::{auth::AuthConfig, text::ValueType, yaml::YamlNode};
 use crate::BoxError;
 
 /// Compiles a pattern in Go's syntax.
@@ -23,24 +23,24 @@ pub enum ConfigError {
 
 /// The contents of an `snmp.yml` file.
 #[derive(Clone, Debug, Default)]
-pub struct Config {
-    pub(super) auths: BTreeMap<String, Arc<Auth>>,
-    pub(super) modules: BTreeMap<String, Arc<Module>>,
+pub struct SnmpConfig {
+    pub(super) auths: BTreeMap<String, Arc<AuthConfig>>,
+    pub(super) modules: BTreeMap<String, Arc<SnmpModule>>,
 }
 
 /// Defines the OIDs to query and how to convert the results to metrics.
 #[derive(Clone, Debug)]
-pub(super) struct Module {
+pub(super) struct SnmpModule {
     pub(super) walk: Vec<Oid>,
     pub(super) get: Vec<Oid>,
-    pub(super) filters: Vec<Filter>,
-    pub(super) metrics: Vec<Metric>,
-    pub(super) requests: Requests,
+    pub(super) filters: Vec<RowFilter>,
+    pub(super) metrics: Vec<SnmpMetric>,
+    pub(super) requests: WalkParams,
 }
 
 /// Request settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Requests {
+pub(super) struct WalkParams {
     pub(super) max_repetitions: u32,
     pub(super) retries: u32,
     pub(super) timeout: Duration,
@@ -50,7 +50,7 @@ pub(super) struct Requests {
     pub(super) takes_any_order: bool,
 }
 
-impl Default for Requests {
+impl Default for WalkParams {
     fn default() -> Self {
         Self {
             max_repetitions: 25,
@@ -64,7 +64,7 @@ impl Default for Requests {
 
 /// Selects table rows by the value of one column.
 #[derive(Clone, Debug)]
-pub(super) struct Filter {
+pub(super) struct RowFilter {
     pub(super) column: Oid,
     /// The columns that are fetched only for the selected rows.
     pub(super) targets: Vec<Oid>,
@@ -72,15 +72,15 @@ pub(super) struct Filter {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Metric {
+pub(super) struct SnmpMetric {
     pub(super) name: String,
     pub(super) oid: Oid,
     pub(super) help: String,
-    pub(super) kind: Kind,
-    pub(super) indexes: Vec<Index>,
-    pub(super) lookups: Vec<Lookup>,
+    pub(super) kind: ValueConversion,
+    pub(super) indexes: Vec<TableIndex>,
+    pub(super) lookups: Vec<LabelLookup>,
     /// Regex extracts, keyed by metric name suffix. The first pattern that yields a number wins.
-    pub(super) extracts: Vec<(String, Vec<Extract>)>,
+    pub(super) extracts: Vec<(String, Vec<RegexExtract>)>,
     pub(super) names: BTreeMap<i64, String>,
     pub(super) offset: f64,
     /// 0 disables scaling.
@@ -90,7 +90,7 @@ pub(super) struct Metric {
 
 /// How an object is converted to samples.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Kind {
+pub(super) enum ValueConversion {
     Counter,
     Gauge,
     DateAndTime,
@@ -101,14 +101,14 @@ pub(super) enum Kind {
     EnumAsStateSet,
     Bits,
     /// A string, exposed as a label.
-    Text(Type),
+    Text(ValueType),
 }
 
 /// One component of a table index.
 #[derive(Clone, Debug)]
-pub(super) struct Index {
+pub(super) struct TableIndex {
     pub(super) label: String,
-    pub(super) kind: Type,
+    pub(super) kind: ValueType,
     /// 0 if the length is encoded in the index.
     pub(super) fixed_size: usize,
     /// Whether this component consumes the rest of the index.
@@ -118,24 +118,24 @@ pub(super) struct Index {
 
 /// A label whose value is looked up in another column.
 #[derive(Clone, Debug)]
-pub(super) struct Lookup {
+pub(super) struct LabelLookup {
     /// The labels whose index components identify the row. If empty, the label is removed.
     pub(super) by: Vec<String>,
     pub(super) label: String,
     pub(super) oid: Oid,
-    pub(super) kind: Type,
+    pub(super) kind: ValueType,
     pub(super) display_hint: String,
     pub(super) names: BTreeMap<i64, String>,
 }
 
 /// Extracts a number from a string.
 #[derive(Clone, Debug)]
-pub(super) struct Extract {
+pub(super) struct RegexExtract {
     pub(super) pattern: Regex,
     pub(super) value: String,
 }
 
-impl Config {
+impl SnmpConfig {
     /// Parses the contents of an `snmp.yml` file.
     ///
     /// # Errors
@@ -143,13 +143,13 @@ impl Config {
     /// passwords.
     pub fn parse(text: &str, compile: Compile) -> Result<Self, ConfigError> {
         let value = parse_yaml_texts(text).map_err(ConfigError::Yaml)?;
-        let root = Node::new(&value);
+        let root = YamlNode::new(&value);
         let fields = root.fields(&["auths", "modules", "version"])?;
         let auths = fields.get("auths").entries()?.into_iter();
-        let auths = auths.map(|(name, node)| Ok((name, Arc::new(Auth::read(&node)?))));
+        let auths = auths.map(|(name, node)| Ok((name, Arc::new(AuthConfig::read(&node)?))));
         let modules = fields.get("modules").entries()?.into_iter();
         let modules =
-            modules.map(|(name, node)| Ok((name, Arc::new(Module::read(&node, compile)?))));
+            modules.map(|(name, node)| Ok((name, Arc::new(SnmpModule::read(&node, compile)?))));
         Ok(Self {
             auths: auths.collect::<Result<_, ConfigError>>()?,
             modules: modules.collect::<Result<_, ConfigError>>()?,
@@ -178,8 +178,8 @@ impl Config {
     }
 }
 
-impl Module {
-    fn read(node: &Node, compile: Compile) -> Result<Self, ConfigError> {
+impl SnmpModule {
+    fn read(node: &YamlNode, compile: Compile) -> Result<Self, ConfigError> {
         let fields = node.fields(&[
             "walk",
             "get",
@@ -191,7 +191,7 @@ impl Module {
             "allow_nonincreasing_oids",
             "filters",
         ])?;
-        let default = Requests::default();
+        let default = WalkParams::default();
         let flag = |name| fields.get(name).parse("true or false", false);
         let filters = fields.get("filters").list()?;
         let metrics = fields.get("metrics").list()?;
@@ -200,13 +200,13 @@ impl Module {
             get: oids(&fields.get("get"))?,
             filters: filters
                 .iter()
-                .map(|filter| Filter::read(filter, compile))
+                .map(|filter| RowFilter::read(filter, compile))
                 .collect::<Result<_, _>>()?,
             metrics: metrics
                 .iter()
-                .map(|metric| Metric::read(metric, compile))
+                .map(|metric| SnmpMetric::read(metric, compile))
                 .collect::<Result<_, _>>()?,
-            requests: Requests {
+            requests: WalkParams {
                 max_repetitions: fields
                     .get("max_repetitions")
                     .parse("a number", default.max_repetitions)?,
@@ -219,8 +219,8 @@ impl Module {
     }
 }
 
-impl Filter {
-    fn read(node: &Node, compile: Compile) -> Result<Self, ConfigError> {
+impl RowFilter {
+    fn read(node: &YamlNode, compile: Compile) -> Result<Self, ConfigError> {
         let fields = node.fields(&["oid", "targets", "values"])?;
         let values = fields.get("values").list()?;
         Ok(Self {
@@ -234,8 +234,8 @@ impl Filter {
     }
 }
 
-impl Metric {
-    fn read(node: &Node, compile: Compile) -> Result<Self, ConfigError> {
+impl SnmpMetric {
+    fn read(node: &YamlNode, compile: Compile) -> Result<Self, ConfigError> {
         let fields = node.fields(&[
             "name",
             "oid",
@@ -252,15 +252,17 @@ impl Metric {
         ])?;
         let kind = fields.get("type");
         let kind = match &*kind.text()? {
-            "counter" => Kind::Counter,
-            "gauge" | "Float" | "Double" => Kind::Gauge,
-            "DateAndTime" => Kind::DateAndTime,
-            "ParseDateAndTime" => Kind::ParsedDate(fields.get("datetime_pattern").text()?),
-            "NTPTimeStamp" => Kind::NtpTimestamp,
-            "EnumAsInfo" => Kind::EnumAsInfo,
-            "EnumAsStateSet" => Kind::EnumAsStateSet,
-            "Bits" => Kind::Bits,
-            _ => Kind::Text(text_type(&kind)?),
+            "counter" => ValueConversion::Counter,
+            "gauge" | "Float" | "Double" => ValueConversion::Gauge,
+            "DateAndTime" => ValueConversion::DateAndTime,
+            "ParseDateAndTime" => {
+                ValueConversion::ParsedDate(fields.get("datetime_pattern").text()?)
+            }
+            "NTPTimeStamp" => ValueConversion::NtpTimestamp,
+            "EnumAsInfo" => ValueConversion::EnumAsInfo,
+            "EnumAsStateSet" => ValueConversion::EnumAsStateSet,
+            "Bits" => ValueConversion::Bits,
+            _ => ValueConversion::Text(text_type(&kind)?),
         };
         let indexes = fields.get("indexes").list()?;
         let lookups = fields.get("lookups").list()?;
@@ -269,7 +271,7 @@ impl Metric {
             let extracts = node.list()?;
             let extracts = extracts
                 .iter()
-                .map(|extract| Extract::read(extract, compile));
+                .map(|extract| RegexExtract::read(extract, compile));
             Ok((name, extracts.collect::<Result<_, ConfigError>>()?))
         });
         Ok(Self {
@@ -277,8 +279,14 @@ impl Metric {
             oid: oid(&fields.get("oid"))?,
             help: fields.get("help").text()?,
             kind,
-            indexes: indexes.iter().map(Index::read).collect::<Result<_, _>>()?,
-            lookups: lookups.iter().map(Lookup::read).collect::<Result<_, _>>()?,
+            indexes: indexes
+                .iter()
+                .map(TableIndex::read)
+                .collect::<Result<_, _>>()?,
+            lookups: lookups
+                .iter()
+                .map(LabelLookup::read)
+                .collect::<Result<_, _>>()?,
             extracts: extracts.collect::<Result<_, ConfigError>>()?,
             names: fields.get("enum_values").enumeration()?,
             offset: fields.get("offset").parse("a number", 0.0)?,
@@ -288,8 +296,8 @@ impl Metric {
     }
 }
 
-impl Index {
-    fn read(node: &Node) -> Result<Self, ConfigError> {
+impl TableIndex {
+    fn read(node: &YamlNode) -> Result<Self, ConfigError> {
         let fields = node.fields(&["labelname", "type", "fixed_size", "implied", "enum_values"])?;
         Ok(Self {
             label: fields.get("labelname").text()?,
@@ -301,8 +309,8 @@ impl Index {
     }
 }
 
-impl Lookup {
-    fn read(node: &Node) -> Result<Self, ConfigError> {
+impl LabelLookup {
+    fn read(node: &YamlNode) -> Result<Self, ConfigError> {
         let fields = node.fields(&[
             "labels",
             "labelname",
@@ -311,9 +319,9 @@ impl Lookup {
             "display_hint",
             "enum_values",
         ])?;
-        let by = fields.get("labels").texts()?;
+        let by = fields.get("labels").strings()?;
         let (oid, kind) = if by.is_empty() {
-            (Oid::empty(), Type::OctetString)
+            (Oid::empty(), ValueType::OctetString)
         } else {
             (oid(&fields.get("oid"))?, text_type(&fields.get("type"))?)
         };
@@ -328,8 +336,8 @@ impl Lookup {
     }
 }
 
-impl Extract {
-    fn read(node: &Node, compile: Compile) -> Result<Self, ConfigError> {
+impl RegexExtract {
+    fn read(node: &YamlNode, compile: Compile) -> Result<Self, ConfigError> {
         let fields = node.fields(&["regex", "value"])?;
         let value = fields.get("value");
         let pattern = fields.get("regex");
@@ -345,16 +353,16 @@ impl Extract {
     }
 }
 
-fn text_type(node: &Node) -> Result<Type, ConfigError> {
+fn text_type(node: &YamlNode) -> Result<ValueType, ConfigError> {
     let name = node.text()?;
-    Type::of(&name).ok_or_else(|| node.invalid(format!("has the unknown type {name:?}")))
+    ValueType::of(&name).ok_or_else(|| node.invalid(format!("has the unknown type {name:?}")))
 }
 
-fn oids(node: &Node) -> Result<Vec<Oid>, ConfigError> {
+fn oids(node: &YamlNode) -> Result<Vec<Oid>, ConfigError> {
     node.list()?.iter().map(oid).collect()
 }
 
-fn oid(node: &Node) -> Result<Oid, ConfigError> {
+fn oid(node: &YamlNode) -> Result<Oid, ConfigError> {
     let text = node.text()?;
     let parsed = Oid::parse(text.trim_start_matches('.'));
     parsed.map_err(|_| node.invalid("must be an object identifier, such as 1.3.6.1.2.1.2"))

@@ -16,15 +16,15 @@ use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
 pub use self::client::{AddressError, DeviceError};
-pub use self::config::{Compile, Config, ConfigError};
+pub use self::config::{Compile, ConfigError, SnmpConfig};
 use self::{
-    auth::Auth,
+    auth::AuthConfig,
     client::DeviceAddress,
-    config::{Module, Requests},
+    config::{SnmpModule, WalkParams},
     samples::SeenSeries,
-    scrape::Scraped,
+    scrape::ScrapedModule,
 };
-use crate::{files::count, page::Page};
+use crate::{files::count, page::ExpositionWriter};
 
 /// Where to get modules that are not built in.
 const MORE_MODULES: &str = "the snmp.yml of https://github.com/prometheus/snmp_exporter/releases";
@@ -49,8 +49,8 @@ pub enum ScrapeError {
 
 /// Scrapes SNMP devices.
 #[derive(Debug)]
-pub struct Snmp {
-    config: Config,
+pub struct SnmpCollector {
+    config: SnmpConfig,
     concurrency: usize,
     /// Caches discovered SNMPv3 engines to avoid a discovery on every scrape.
     engines: Arc<EngineCache>,
@@ -58,7 +58,7 @@ pub struct Snmp {
 
 /// The device to scrape and the modules to use.
 #[derive(Clone, Debug, Default)]
-pub struct Request {
+pub struct ScrapeRequest {
     /// The address: `host`, `host:port` or `tcp://host:port`.
     pub device: String,
     /// Names of modules.
@@ -68,12 +68,12 @@ pub struct Request {
     /// Overrides the context name of the credentials.
     pub context: Option<String>,
     /// Overrides the request settings of the modules.
-    pub settings: Settings,
+    pub settings: ScrapeSettings,
 }
 
 /// Optional per-device request settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings {
+pub struct ScrapeSettings {
     /// Number of objects per GETBULK request.
     pub max_repetitions: Option<u32>,
     /// Number of retries per request.
@@ -84,7 +84,7 @@ pub struct Settings {
     pub takes_any_source: bool,
 }
 
-impl Config {
+impl SnmpConfig {
     /// Returns the built-in modules, with credentials for the community `public`.
     ///
     /// # Errors
@@ -94,9 +94,9 @@ impl Config {
     }
 }
 
-impl Snmp {
+impl SnmpCollector {
     /// Creates the collector. Up to `concurrency` modules are scraped at once per device.
-    pub fn new(config: Config, concurrency: usize) -> Self {
+    pub fn new(config: SnmpConfig, concurrency: usize) -> Self {
         Self {
             config,
             concurrency: concurrency.max(1),
@@ -111,7 +111,7 @@ impl Snmp {
     /// metrics are omitted and their `snmp_scrape_success` is 0.
     pub async fn collect(
         &self,
-        request: &Request,
+        request: &ScrapeRequest,
         exposition: &mut Exposition,
     ) -> Result<(), ScrapeError> {
         let place = DeviceAddress::parse(&request.device)?;
@@ -134,7 +134,7 @@ impl Snmp {
             }
         });
         let mut scrapes = stream::iter(scrapes.collect::<Vec<_>>()).buffered(self.concurrency);
-        let mut page = Page::new(exposition);
+        let mut page = ExpositionWriter::new(exposition);
         let mut written = SeenSeries::default();
         let (mut faults, mut is_answered) = (Vec::new(), false);
         while let Some((name, module, begun, scraped)) = scrapes.next().await {
@@ -167,7 +167,7 @@ impl Snmp {
         Ok(())
     }
 
-    fn auth(&self, name: &str) -> Result<&Auth, ScrapeError> {
+    fn auth(&self, name: &str) -> Result<&AuthConfig, ScrapeError> {
         let known = || self.config.auths().collect::<Vec<_>>().join(", ");
         let found = self.config.auths.get(name);
         found
@@ -178,7 +178,7 @@ impl Snmp {
             })
     }
 
-    fn module(&self, name: &str) -> Result<&Module, ScrapeError> {
+    fn module(&self, name: &str) -> Result<&SnmpModule, ScrapeError> {
         let known = || self.config.modules().collect::<Vec<_>>().join(", ");
         let found = self.config.modules.get(name);
         found
@@ -193,7 +193,7 @@ impl Snmp {
     ///
     /// # Errors
     /// Reports the first unknown name and lists the known ones.
-    pub fn check(&self, request: &Request) -> Result<(), ScrapeError> {
+    pub fn check(&self, request: &ScrapeRequest) -> Result<(), ScrapeError> {
         DeviceAddress::parse(&request.device)?;
         self.auth(&request.auth)?;
         let mut modules = request.modules.iter();
@@ -201,8 +201,8 @@ impl Snmp {
     }
 }
 
-impl Requests {
-    fn with(&self, settings: &Settings) -> Self {
+impl WalkParams {
+    fn with(&self, settings: &ScrapeSettings) -> Self {
         Self {
             max_repetitions: settings.max_repetitions.unwrap_or(self.max_repetitions),
             retries: settings.retries.unwrap_or(self.retries),
@@ -213,8 +213,8 @@ impl Requests {
     }
 }
 
-impl Scraped {
-    fn write_metrics(&self, begun: Instant, labels: &[(&str, &str)], page: &mut Page) {
+impl ScrapedModule {
+    fn write_metrics(&self, begun: Instant, labels: &[(&str, &str)], page: &mut ExpositionWriter) {
         for (name, help, value) in [
             (
                 "snmp_scrape_walk_duration_seconds",

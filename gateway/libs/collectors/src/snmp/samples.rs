@@ -7,10 +7,10 @@ use jiff::{civil, fmt::strtime::BrokenDownTime, tz::Offset};
 use protos::prometheus::MetricKind;
 
 use super::{
-    config::{Index, Kind, Lookup, Metric, Module},
-    text::{IndexEncoding, Type, number, parse_next, value_text},
+    config::{LabelLookup, SnmpMetric, SnmpModule, TableIndex, ValueConversion},
+    text::{IndexEncoding, ValueType, number, parse_next, value_text},
 };
-use crate::page::Page;
+use crate::page::ExpositionWriter;
 
 /// Object values by OID.
 pub(super) type Objects = BTreeMap<Oid, Value>;
@@ -22,15 +22,15 @@ pub(super) struct SeenSeries(HashSet<String>);
 /// Seconds between the NTP epoch (1900) and the Unix epoch.
 const NTP_EPOCH: f64 = 2_208_988_800.0;
 
-impl Module {
+impl SnmpModule {
     /// Writes samples for every object that matches a metric.
     pub(super) fn write_metrics(
         &self,
         objects: &Objects,
         written: &mut SeenSeries,
-        page: &mut Page,
+        page: &mut ExpositionWriter,
     ) {
-        let metrics: HashMap<&[u32], &Metric> = self
+        let metrics: HashMap<&[u32], &SnmpMetric> = self
             .metrics
             .iter()
             .map(|metric| (metric.oid.arcs(), metric))
@@ -58,12 +58,12 @@ impl Module {
 /// An ordered list of labels.
 type Labels = Vec<(String, String)>;
 
-impl Metric {
+impl SnmpMetric {
     /// Returns the labels derived from a row's index and from lookups.
     fn labels(&self, mut index: &[u32], objects: &Objects) -> Labels {
         let mut labels = Labels::new();
         let mut parts: HashMap<&str, Vec<u32>> = HashMap::new();
-        for Index {
+        for TableIndex {
             label,
             kind,
             fixed_size,
@@ -110,9 +110,9 @@ fn set(labels: &mut Labels, name: &str, value: String) {
     }
 }
 
-impl Lookup {
+impl LabelLookup {
     fn text<'o>(&self, value: &Value, column: impl Fn(&[u32]) -> Option<&'o Value>) -> String {
-        if self.kind == Type::Enum && !self.names.is_empty() {
+        if self.kind == ValueType::Enum && !self.names.is_empty() {
             let number = number(value) as i64;
             let name = self.names.get(&number).cloned();
             return name.unwrap_or_else(|| number.to_string());
@@ -138,10 +138,10 @@ fn before(column: &[u32]) -> Vec<u32> {
 
 /// Writes the samples of one object.
 struct SampleSink<'s, 'p> {
-    metric: &'s Metric,
+    metric: &'s SnmpMetric,
     labels: Labels,
     written: &'s mut SeenSeries,
-    page: &'s mut Page<'p>,
+    page: &'s mut ExpositionWriter<'p>,
 }
 
 impl SampleSink<'_, '_> {
@@ -149,15 +149,15 @@ impl SampleSink<'_, '_> {
         let metric = self.metric;
         let as_number = number(value);
         let (kind, found) = match &metric.kind {
-            Kind::Counter => (MetricKind::Counter, Some(as_number)),
-            Kind::Gauge => (MetricKind::Gauge, Some(as_number)),
-            Kind::DateAndTime => (MetricKind::Gauge, date(octets(value))),
-            Kind::NtpTimestamp => (MetricKind::Gauge, ntp(octets(value))),
-            Kind::ParsedDate(pattern) => {
-                let text = value_text(value, Type::DisplayString, "");
+            ValueConversion::Counter => (MetricKind::Counter, Some(as_number)),
+            ValueConversion::Gauge => (MetricKind::Gauge, Some(as_number)),
+            ValueConversion::DateAndTime => (MetricKind::Gauge, date(octets(value))),
+            ValueConversion::NtpTimestamp => (MetricKind::Gauge, ntp(octets(value))),
+            ValueConversion::ParsedDate(pattern) => {
+                let text = value_text(value, ValueType::DisplayString, "");
                 (MetricKind::Gauge, parsed_date(pattern, &text))
             }
-            Kind::EnumAsInfo => {
+            ValueConversion::EnumAsInfo => {
                 // The label already exists if the object is an index of its own table.
                 if !self.has_own_label() {
                     self.label(self.name_of(as_number as i64));
@@ -165,14 +165,14 @@ impl SampleSink<'_, '_> {
                 }
                 return;
             }
-            Kind::EnumAsStateSet => return self.states(as_number as i64),
-            Kind::Bits => return self.bits(octets(value)),
-            Kind::Text(kind) => {
+            ValueConversion::EnumAsStateSet => return self.states(as_number as i64),
+            ValueConversion::Bits => return self.bits(octets(value)),
+            ValueConversion::Text(kind) => {
                 let kind = if kind.is_combined() {
                     let column = before(metric.oid.arcs()).into_iter();
                     let before = objects.get(&Oid::new(column.chain(index.iter().copied())));
                     let found = before.and_then(|it| kind.by_number(number(it) as i64));
-                    found.unwrap_or(Type::OctetString)
+                    found.unwrap_or(ValueType::OctetString)
                 } else {
                     *kind
                 };
@@ -257,7 +257,7 @@ impl SampleSink<'_, '_> {
     }
 }
 
-impl Metric {
+impl SnmpMetric {
     fn scaled(&self, number: f64) -> f64 {
         let scale = if self.scale == 0.0 { 1.0 } else { self.scale };
         number * scale + self.offset

@@ -12,11 +12,11 @@ use tokio::time::{Instant, sleep};
 use tracing::{instrument::WithSubscriber, subscriber::NoSubscriber};
 
 use super::{
-    auth::Auth,
-    client::{Device, DeviceAddress, DeviceError, PacketCounts},
-    config::{Filter, Module, Requests},
+    auth::AuthConfig,
+    client::{DeviceAddress, DeviceClient, DeviceError, PacketCounts},
+    config::{RowFilter, SnmpModule, WalkParams},
     samples::Objects,
-    text::{Type, value_text},
+    text::{ValueType, value_text},
 };
 
 /// How long to wait for a device's first response. Just under the default scrape timeout of 10
@@ -24,7 +24,7 @@ use super::{
 const SILENCE_MAX: Duration = Duration::from_secs(9);
 
 /// The result of scraping one module.
-pub(super) struct Scraped {
+pub(super) struct ScrapedModule {
     pub(super) objects: Objects,
     /// Number of objects returned, including duplicates.
     pub(super) given: u64,
@@ -33,17 +33,17 @@ pub(super) struct Scraped {
     pub(super) duration: Duration,
 }
 
-impl Module {
+impl SnmpModule {
     pub(super) async fn scrape(
         &self,
         place: &DeviceAddress,
-        auth: &Auth,
+        auth: &AuthConfig,
         context: Option<&str>,
-        requests: &Requests,
+        requests: &WalkParams,
         engines: Arc<EngineCache>,
-    ) -> Result<Scraped, DeviceError> {
+    ) -> Result<ScrapedModule, DeviceError> {
         let begun = Instant::now();
-        let device = Device::connect(place, auth, context, requests, engines).await?;
+        let device = DeviceClient::connect(place, auth, context, requests, engines).await?;
         let silence_max = SILENCE_MAX.max(requests.timeout);
         // Suppress the client's own error logs; failures are reported below.
         let answers = self.fetch(&device).with_subscriber(NoSubscriber::new());
@@ -53,7 +53,7 @@ impl Module {
                 return Err(DeviceError::Silent(silence_max));
             }
         };
-        Ok(Scraped {
+        Ok(ScrapedModule {
             given: found.len() as u64,
             sent: device.sent.all.load(Ordering::Relaxed),
             sent_again: device.sent.again.load(Ordering::Relaxed),
@@ -65,7 +65,7 @@ impl Module {
         })
     }
 
-    async fn fetch(&self, device: &Device) -> Result<Vec<VarBind>, DeviceError> {
+    async fn fetch(&self, device: &DeviceClient) -> Result<Vec<VarBind>, DeviceError> {
         let rows = self.rows(device).await;
         let is_filtered = |oid: &Oid| rows.keys().any(|column| oid.starts_with(column));
         let mut get: Vec<Oid> = self
@@ -85,7 +85,7 @@ impl Module {
     }
 
     /// Returns the selected rows of each filtered column.
-    async fn rows(&self, device: &Device) -> BTreeMap<&Oid, BTreeSet<Vec<u32>>> {
+    async fn rows(&self, device: &DeviceClient) -> BTreeMap<&Oid, BTreeSet<Vec<u32>>> {
         let mut rows: BTreeMap<&Oid, BTreeSet<Vec<u32>>> = BTreeMap::new();
         for filter in &self.filters {
             // If the filter column cannot be read, its targets are walked in full.
@@ -104,10 +104,10 @@ impl Module {
     }
 }
 
-impl Filter {
+impl RowFilter {
     fn rows(&self, column: &[VarBind]) -> BTreeSet<Vec<u32>> {
         let taken = column.iter().filter(|object| {
-            let text = value_text(&object.value, Type::DisplayString, "");
+            let text = value_text(&object.value, ValueType::DisplayString, "");
             self.values.iter().any(|pattern| pattern.is_match(&text))
         });
         let rows = taken.filter_map(|object| object.oid.strip_prefix(&self.column));

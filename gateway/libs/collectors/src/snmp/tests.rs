@@ -14,8 +14,8 @@ fn compile(source: &str) -> Result<Regex, crate::BoxError> {
     Ok(Regex::new(source)?)
 }
 
-fn config(text: &str) -> Config {
-    Config::parse(text, &compile).unwrap()
+fn config(text: &str) -> SnmpConfig {
+    SnmpConfig::parse(text, &compile).unwrap()
 }
 
 fn oid(text: &str) -> Oid {
@@ -51,9 +51,9 @@ fn switch() -> Objects {
     ])
 }
 
-struct Switch(Objects);
+struct MockSwitch(Objects);
 
-impl MibHandler for Switch {
+impl MibHandler for MockSwitch {
     fn get<'a>(
         &'a self,
         _: &'a RequestContext,
@@ -117,7 +117,7 @@ async fn serve(objects: Objects) -> SocketAddr {
         .community("secret")
         .authoritative_engine(engine.unwrap())
         .des_salt_state(DesSaltState::install(|_| Ok::<_, Infallible>(())).unwrap())
-        .handler(oid("1.3.6"), Arc::new(Switch(objects)))
+        .handler(oid("1.3.6"), Arc::new(MockSwitch(objects)))
         .without_builtin_handlers()
         .allow_all_access();
     for (name, signing, _, encryption) in PROTOCOLS {
@@ -133,20 +133,25 @@ async fn serve(objects: Objects) -> SocketAddr {
     address
 }
 
-fn communities() -> Config {
-    let mut config = Config::built_in(&compile).unwrap();
+fn communities() -> SnmpConfig {
+    let mut config = SnmpConfig::built_in(&compile).unwrap();
     config.merge(self::config(
         "auths: {v1: {community: secret, version: 1}, v2: {community: secret}}",
     ));
     config
 }
 
-async fn fetch(snmp: &Snmp, device: &str, modules: &[&str], auth: &str) -> Result<String, String> {
-    let request = Request {
+async fn fetch(
+    snmp: &SnmpCollector,
+    device: &str,
+    modules: &[&str],
+    auth: &str,
+) -> Result<String, String> {
+    let request = ScrapeRequest {
         device: device.to_owned(),
         modules: modules.iter().map(|&name| name.to_owned()).collect(),
         auth: auth.to_owned(),
-        ..Request::default()
+        ..ScrapeRequest::default()
     };
     let mut page = Exposition::new();
     movable(snmp.collect(&request, &mut page))
@@ -172,7 +177,7 @@ async fn scrapes_switch_with_every_snmp_version() {
              password: {PASSWORD}, priv_protocol: {encryption}, priv_password: {SECRET}}}}}"
         )));
     }
-    let snmp = Snmp::new(config, 2);
+    let snmp = SnmpCollector::new(config, 2);
     let users = PROTOCOLS.iter().map(|(name, ..)| *name);
     for auth in ["v1", "v2"].into_iter().chain(users) {
         let page = fetch(&snmp, &device, &["if_mib", "system"], auth).await;
@@ -201,7 +206,13 @@ async fn silent_device_fails_before_scrape_timeout() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let device = silent.local_addr().unwrap().to_string();
     let begun = Instant::now();
-    let why = fetch(&Snmp::new(communities(), 1), &device, &["if_mib"], "v2").await;
+    let why = fetch(
+        &SnmpCollector::new(communities(), 1),
+        &device,
+        &["if_mib"],
+        "v2",
+    )
+    .await;
     assert!(
         why.clone().unwrap_err().contains("no response within 9s"),
         "{why:?}"
@@ -229,7 +240,7 @@ async fn filters_rows_and_isolates_failing_module() {
             retries: 0
             metrics: []"
     )));
-    let snmp = Snmp::new(config, 1);
+    let snmp = SnmpCollector::new(config, 1);
     let page = fetch(&snmp, &device, &["some", "late"], "v2")
         .await
         .unwrap();
@@ -292,7 +303,7 @@ modules:
         ("1.11.0", Value::Integer(7)),
     ]);
     let mut exposition = Exposition::new();
-    let mut page = Page::new(&mut exposition);
+    let mut page = ExpositionWriter::new(&mut exposition);
     config.modules["all"].write_metrics(&found, &mut SeenSeries::default(), &mut page);
     let page = exposition.finish();
     for line in [
@@ -352,7 +363,7 @@ fn config_errors_omit_values() {
             "modules.a.metrics[0].type has the unknown type",
         ),
     ] {
-        let why = Config::parse(text, &compile).unwrap_err().to_string();
+        let why = SnmpConfig::parse(text, &compile).unwrap_err().to_string();
         assert!(why.contains(expected), "{why}");
         assert!(!why.contains("hunter"), "{why}");
     }
@@ -362,7 +373,7 @@ fn config_errors_omit_values() {
 
 #[tokio::test]
 async fn unknown_name_error_lists_known_names() {
-    let snmp = Snmp::new(Config::built_in(&compile).unwrap(), 1);
+    let snmp = SnmpCollector::new(SnmpConfig::built_in(&compile).unwrap(), 1);
     let why = fetch(&snmp, "127.0.0.1", &["mikrotik"], "public_v2")
         .await
         .unwrap_err();

@@ -9,7 +9,7 @@ const PARTS_MAX: usize = 128;
 
 /// How to interpret the bytes of a value or index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Type {
+pub(super) enum ValueType {
     Number,
     PhysicalAddress,
     /// Arbitrary bytes, formatted as hexadecimal.
@@ -31,7 +31,7 @@ pub(super) enum Type {
     LldpPortId,
 }
 
-impl Type {
+impl ValueType {
     /// Looks up a type by its name in `snmp.yml`.
     pub(super) fn of(name: &str) -> Option<Self> {
         Some(match name {
@@ -84,29 +84,37 @@ pub(super) struct IndexEncoding<'a> {
 }
 
 /// Consumes one index component from `rest`. Returns its text and the consumed sub-identifiers.
-pub(super) fn parse_next(rest: &mut &[u32], kind: Type, form: IndexEncoding) -> (String, Vec<u32>) {
+pub(super) fn parse_next(
+    rest: &mut &[u32],
+    kind: ValueType,
+    form: IndexEncoding,
+) -> (String, Vec<u32>) {
     match kind {
-        Type::Number => {
+        ValueType::Number => {
             let used = split(rest, 1);
             (used[0].to_string(), used)
         }
-        Type::Enum => {
+        ValueType::Enum => {
             let used = split(rest, 1);
             let name = form.names.and_then(|names| names.get(&used[0].into()));
             (name.cloned().unwrap_or_else(|| used[0].to_string()), used)
         }
-        Type::PhysicalAddress | Type::Ipv4 | Type::Ipv6 | Type::ZonedIpv4 | Type::ZonedIpv6 => {
+        ValueType::PhysicalAddress
+        | ValueType::Ipv4
+        | ValueType::Ipv6
+        | ValueType::ZonedIpv4
+        | ValueType::ZonedIpv6 => {
             let length = match kind {
-                Type::Ipv4 => 4,
-                Type::PhysicalAddress => 6,
-                Type::ZonedIpv4 => 8,
-                Type::Ipv6 => 16,
+                ValueType::Ipv4 => 4,
+                ValueType::PhysicalAddress => 6,
+                ValueType::ZonedIpv4 => 8,
+                ValueType::Ipv6 => 16,
                 _ => 20,
             };
             let used = split(rest, length);
             (bytes_text(kind, &octets(&used)), used)
         }
-        Type::OctetString | Type::DisplayString => {
+        ValueType::OctetString | ValueType::DisplayString => {
             let mut used = Vec::new();
             let length = match form {
                 IndexEncoding {
@@ -122,9 +130,9 @@ pub(super) fn parse_next(rest: &mut &[u32], kind: Type, form: IndexEncoding) -> 
             used.extend(&content);
             (bytes_text(kind, &octets(&content)), used)
         }
-        Type::InetAddress | Type::InetAddressMissingSize | Type::LldpPortId => {
+        ValueType::InetAddress | ValueType::InetAddressMissingSize | ValueType::LldpPortId => {
             let whole = *rest;
-            let before = if kind == Type::InetAddressMissingSize {
+            let before = if kind == ValueType::InetAddressMissingSize {
                 1
             } else {
                 2
@@ -136,14 +144,14 @@ pub(super) fn parse_next(rest: &mut &[u32], kind: Type, form: IndexEncoding) -> 
                 return (text, used);
             }
             *rest = whole;
-            let is_implied = kind == Type::InetAddressMissingSize;
+            let is_implied = kind == ValueType::InetAddressMissingSize;
             let fixed_size = used.get(1).map_or(0, |length| *length as usize + 2);
             let form = IndexEncoding {
                 fixed_size,
                 is_implied,
                 names: None,
             };
-            parse_next(rest, Type::OctetString, form)
+            parse_next(rest, ValueType::OctetString, form)
         }
     }
 }
@@ -164,7 +172,7 @@ fn octets(parts: &[u32]) -> Vec<u8> {
 }
 
 /// Formats `bytes` according to `kind`.
-fn bytes_text(kind: Type, bytes: &[u8]) -> String {
+fn bytes_text(kind: ValueType, bytes: &[u8]) -> String {
     let hexadecimal = |bytes: &[u8]| -> String {
         let digits = bytes.iter();
         digits.fold(String::new(), |mut text, byte| {
@@ -175,17 +183,17 @@ fn bytes_text(kind: Type, bytes: &[u8]) -> String {
     };
     let joined = |parts: Vec<String>, by: &str| parts.join(by);
     match kind {
-        Type::DisplayString => String::from_utf8_lossy(bytes).into_owned(),
-        Type::PhysicalAddress => joined(bytes.chunks(1).map(hexadecimal).collect(), ":"),
-        Type::Ipv4 => joined(bytes.iter().map(u8::to_string).collect(), "."),
-        Type::Ipv6 => joined(bytes.chunks(2).map(hexadecimal).collect(), ":"),
-        Type::ZonedIpv4 | Type::ZonedIpv6 => {
+        ValueType::DisplayString => String::from_utf8_lossy(bytes).into_owned(),
+        ValueType::PhysicalAddress => joined(bytes.chunks(1).map(hexadecimal).collect(), ":"),
+        ValueType::Ipv4 => joined(bytes.iter().map(u8::to_string).collect(), "."),
+        ValueType::Ipv6 => joined(bytes.chunks(2).map(hexadecimal).collect(), ":"),
+        ValueType::ZonedIpv4 | ValueType::ZonedIpv6 => {
             let Some((address, zone)) = bytes.split_last_chunk() else {
                 return hexadecimal(bytes);
             };
             let plain = match kind {
-                Type::ZonedIpv4 => Type::Ipv4,
-                _ => Type::Ipv6,
+                ValueType::ZonedIpv4 => ValueType::Ipv4,
+                _ => ValueType::Ipv6,
             };
             format!(
                 "{}%{}",
@@ -199,7 +207,7 @@ fn bytes_text(kind: Type, bytes: &[u8]) -> String {
 }
 
 /// Formats an object's value.
-pub(super) fn value_text(value: &Value, kind: Type, display_hint: &str) -> String {
+pub(super) fn value_text(value: &Value, kind: ValueType, display_hint: &str) -> String {
     let bytes = match value {
         Value::Integer(number) => return number.to_string(),
         Value::Counter32(number)
@@ -208,7 +216,7 @@ pub(super) fn value_text(value: &Value, kind: Type, display_hint: &str) -> Strin
         | Value::TimeTicks(number) => return number.to_string(),
         Value::Counter64(number) => return number.to_string(),
         Value::ObjectIdentifier(oid) => return oid.to_string(),
-        Value::IpAddress(address) => return bytes_text(Type::Ipv4, address),
+        Value::IpAddress(address) => return bytes_text(ValueType::Ipv4, address),
         Value::OctetString(bytes) | Value::Nsap(bytes) => bytes,
         Value::Opaque(bytes) => {
             let float = value.as_opaque_float().map(|float| float.to_string());
@@ -220,13 +228,13 @@ pub(super) fn value_text(value: &Value, kind: Type, display_hint: &str) -> Strin
         }
         _ => return String::new(),
     };
-    if kind == Type::OctetString
+    if kind == ValueType::OctetString
         && let Some(text) = hinted(display_hint.as_bytes(), bytes)
     {
         return text;
     }
     match kind {
-        Type::OctetString | Type::DisplayString => bytes_text(kind, bytes),
+        ValueType::OctetString | ValueType::DisplayString => bytes_text(kind, bytes),
         // Decode the bytes like an index.
         kind => {
             let parts: Vec<u32> = bytes.iter().map(|byte| u32::from(*byte)).collect();
@@ -428,7 +436,7 @@ mod tests {
         ];
         for (name, form, index, text, left) in table {
             let mut rest = *index;
-            let taken = parse_next(&mut rest, Type::of(name).unwrap(), *form);
+            let taken = parse_next(&mut rest, ValueType::of(name).unwrap(), *form);
             assert_eq!((&*taken.0, rest), (*text, *left), "{name} of {index:?}");
         }
     }
@@ -438,54 +446,60 @@ mod tests {
         let bytes = |text: &[u8]| Value::OctetString(text.to_vec().into());
         let opaque = Value::Opaque(vec![0x9f, 0x78, 4, 0x3f, 0x80, 0, 0].into());
         for (value, kind, hint, text, expected) in [
-            (Value::Integer(-3), Type::DisplayString, "", "-3", -3.0),
+            (Value::Integer(-3), ValueType::DisplayString, "", "-3", -3.0),
             (
                 Value::Counter64(1 << 60),
-                Type::Number,
+                ValueType::Number,
                 "",
                 "1152921504606846976",
                 1.152_921_504_606_847e18,
             ),
-            (bytes(b"eth0"), Type::DisplayString, "", "eth0", 0.0),
-            (bytes(b"\xff"), Type::DisplayString, "", "\u{fffd}", 0.0),
-            (bytes(&[0, 1]), Type::OctetString, "", "0x0001", 0.0),
+            (bytes(b"eth0"), ValueType::DisplayString, "", "eth0", 0.0),
+            (
+                bytes(b"\xff"),
+                ValueType::DisplayString,
+                "",
+                "\u{fffd}",
+                0.0,
+            ),
+            (bytes(&[0, 1]), ValueType::OctetString, "", "0x0001", 0.0),
             (
                 bytes(&[0, 26, 43]),
-                Type::OctetString,
+                ValueType::OctetString,
                 "1x:",
                 "00:1A:2B",
                 0.0,
             ),
             (
                 bytes(&[0, 26, 43]),
-                Type::OctetString,
+                ValueType::OctetString,
                 "no",
                 "0x001A2B",
                 0.0,
             ),
             (
                 bytes(&[1, 2, 3, 4, 5, 6]),
-                Type::PhysicalAddress,
+                ValueType::PhysicalAddress,
                 "",
                 "01:02:03:04:05:06",
                 0.0,
             ),
             (
                 Value::IpAddress([10, 0, 0, 1]),
-                Type::Ipv4,
+                ValueType::Ipv4,
                 "",
                 "10.0.0.1",
                 0.0,
             ),
             (
                 Value::ObjectIdentifier(Oid::parse("1.3.6").unwrap()),
-                Type::OctetString,
+                ValueType::OctetString,
                 "",
                 "1.3.6",
                 0.0,
             ),
-            (opaque, Type::OctetString, "", "1", 1.0),
-            (Value::Null, Type::OctetString, "", "", 0.0),
+            (opaque, ValueType::OctetString, "", "1", 1.0),
+            (Value::Null, ValueType::OctetString, "", "", 0.0),
         ] {
             assert_eq!(value_text(&value, kind, hint), text, "{value:?}");
             assert_eq!(number(&value), expected, "{value:?}");
@@ -533,7 +547,7 @@ mod tests {
                 "gauge", "PhysAddress48", "OctetString", "DisplayString", "InetAddressIPv4", "InetAddressIPv6",
                 "EnumAsInfo", "InetAddress", "InetAddressMissingSize", "LldpPortId",
             ] {
-                let kind = Type::of(name).unwrap();
+                let kind = ValueType::of(name).unwrap();
                 let form = IndexEncoding { fixed_size, is_implied, names: None };
                 let (text, _) = parse_next(&mut &*parts, kind, form);
                 prop_assert!(text.len() <= 4 * PARTS_MAX);

@@ -8,14 +8,14 @@ use syntax::{parse_duration, value::Value};
 use super::ConfigError;
 
 /// A value and its path, such as `modules.if_mib.walk[0]`.
-pub(super) struct Node<'a> {
+pub(super) struct YamlNode<'a> {
     value: &'a Value,
     place: String,
 }
 
 static NULL: Value = Value::Null;
 
-impl<'a> Node<'a> {
+impl<'a> YamlNode<'a> {
     pub(super) fn new(value: &'a Value) -> Self {
         let place = String::new();
         Self { value, place }
@@ -46,7 +46,7 @@ impl<'a> Node<'a> {
     }
 
     /// Returns the fields of a map, rejecting any that are not in `known`.
-    pub(super) fn fields(&self, known: &[&str]) -> Result<Fields<'_, 'a>, ConfigError> {
+    pub(super) fn fields(&self, known: &[&str]) -> Result<YamlFields<'_, 'a>, ConfigError> {
         let all = self.entries()?;
         if let Some((name, _)) = all.iter().find(|(name, _)| !known.contains(&&**name)) {
             return Err(self.invalid(format!(
@@ -54,7 +54,7 @@ impl<'a> Node<'a> {
                 known.join(", ")
             )));
         }
-        Ok(Fields { of: self })
+        Ok(YamlFields { of: self })
     }
 
     /// Returns the entries of a map with arbitrary keys.
@@ -91,7 +91,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    pub(super) fn texts(&self) -> Result<Vec<String>, ConfigError> {
+    pub(super) fn strings(&self) -> Result<Vec<String>, ConfigError> {
         self.list()?.iter().map(Self::text).collect()
     }
 
@@ -125,13 +125,13 @@ impl<'a> Node<'a> {
 }
 
 /// The fields of a map.
-pub(super) struct Fields<'n, 'a> {
-    of: &'n Node<'a>,
+pub(super) struct YamlFields<'n, 'a> {
+    of: &'n YamlNode<'a>,
 }
 
-impl<'a> Fields<'_, 'a> {
+impl<'a> YamlFields<'_, 'a> {
     /// A field, which may be absent.
-    pub(super) fn get(&self, name: &str) -> Node<'a> {
+    pub(super) fn get(&self, name: &str) -> YamlNode<'a> {
         let value = match self.of.value {
             Value::Object(object) => object.get(name).unwrap_or(&NULL),
             _ => &NULL,

@@ -1,4 +1,4 @@
-//! Declarative SQL metrics: a [`Table`] defines a query and maps its columns to labels and metrics.
+//! Declarative SQL metrics: a [`MetricQuery`] defines a query and maps its columns to labels and metrics.
 
 pub(crate) mod error;
 mod pool;
@@ -10,8 +10,8 @@ use protos::prometheus::{MetricKind, exposition::Exposition, format_float};
 
 pub(crate) use crate::log_once::LogOnce;
 pub(crate) use error::{ConnectError, QueryError};
-pub(crate) use pool::{Lease, Pool};
-pub(crate) use server::{Connection, PING, PlannedQuery, Query, QueryResult, Server};
+pub(crate) use pool::{ConnectionLease, ConnectionPool};
+pub(crate) use server::{DatabaseServer, PING, PlannedQuery, QueryResult, SqlConnection, SqlQuery};
 #[cfg(test)]
 pub(crate) use testing::missing;
 
@@ -22,12 +22,12 @@ const NEWEST: Version = [u32::MAX; 3];
 
 /// A result set in text form, as the MySQL and PostgreSQL simple query protocols return it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Rows {
+pub(crate) struct ResultSet {
     pub columns: Vec<String>,
     pub rows: Vec<Vec<Option<String>>>,
 }
 
-impl Rows {
+impl ResultSet {
     /// Returns the value of column `name` in `row`, ignoring case.
     pub(crate) fn value<'a>(&self, row: &'a [Option<String>], name: &str) -> Option<&'a str> {
         let at = self
@@ -40,14 +40,14 @@ impl Rows {
 
 /// A query and the metrics derived from its rows.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub(crate) struct MetricQuery {
     /// The user-facing name of the collector that it belongs to.
     pub collector: &'static str,
     /// Metric name prefixes. Renamed metrics have several.
     pub prefixes: &'static [&'static str],
     /// Label names and their SQL expressions.
     pub labels: &'static [(&'static str, &'static str)],
-    pub metrics: &'static [Metric],
+    pub metrics: &'static [ColumnMetric],
     /// The `FROM` clause and everything after it.
     pub from: &'static str,
     /// The first server version that supports the query.
@@ -58,27 +58,27 @@ pub(crate) struct Table {
 
 /// A column exposed as a metric.
 #[derive(Debug)]
-pub(crate) struct Metric {
+pub(crate) struct ColumnMetric {
     name: &'static str,
     suffix: &'static str,
     kind: MetricKind,
     help: &'static str,
     label: Option<(&'static str, &'static str)>,
     sql: &'static str,
-    null: Null,
+    null: NullHandling,
     since: Version,
     until: Version,
 }
 
 /// How to expose SQL `NULL`.
 #[derive(Clone, Copy, Debug)]
-enum Null {
+enum NullHandling {
     Zero,
     Absent,
 }
 
 /// Default values for struct update syntax.
-pub(crate) const TABLE: Table = Table {
+pub(crate) const TABLE: MetricQuery = MetricQuery {
     collector: "",
     prefixes: &[],
     labels: &[],
@@ -88,32 +88,32 @@ pub(crate) const TABLE: Table = Table {
     until: NEWEST,
 };
 
-const fn metric(name: &'static str, kind: MetricKind, help: &'static str) -> Metric {
-    Metric {
+const fn metric(name: &'static str, kind: MetricKind, help: &'static str) -> ColumnMetric {
+    ColumnMetric {
         name,
         suffix: "",
         kind,
         help,
         label: None,
         sql: name,
-        null: Null::Zero,
+        null: NullHandling::Zero,
         since: [0; 3],
         until: NEWEST,
     }
 }
 
 /// Exposes the column `name` as a gauge.
-pub(crate) const fn gauge(name: &'static str, help: &'static str) -> Metric {
+pub(crate) const fn gauge(name: &'static str, help: &'static str) -> ColumnMetric {
     metric(name, MetricKind::Gauge, help)
 }
 
 /// Exposes the column `name` as a counter.
-pub(crate) const fn counter(name: &'static str, help: &'static str) -> Metric {
+pub(crate) const fn counter(name: &'static str, help: &'static str) -> ColumnMetric {
     metric(name, MetricKind::Counter, help)
 }
 
 /// Exposes the column `name` without a type, where the upstream exporter has none.
-pub(crate) const fn untyped(name: &'static str, help: &'static str) -> Metric {
+pub(crate) const fn untyped(name: &'static str, help: &'static str) -> ColumnMetric {
     metric(name, MetricKind::Unknown, help)
 }
 
@@ -122,8 +122,8 @@ pub(crate) const fn histogram(
     name: &'static str,
     suffix: &'static str,
     help: &'static str,
-) -> Metric {
-    Metric {
+) -> ColumnMetric {
+    ColumnMetric {
         suffix,
         ..metric(name, MetricKind::Histogram, help)
     }
@@ -134,14 +134,14 @@ pub(crate) const fn summary(
     name: &'static str,
     suffix: &'static str,
     help: &'static str,
-) -> Metric {
-    Metric {
+) -> ColumnMetric {
+    ColumnMetric {
         suffix,
         ..metric(name, MetricKind::Summary, help)
     }
 }
 
-impl Metric {
+impl ColumnMetric {
     /// Selects this SQL expression instead of the column of the same name.
     pub(crate) const fn of(self, sql: &'static str) -> Self {
         Self { sql, ..self }
@@ -158,7 +158,7 @@ impl Metric {
     /// Omits the sample for `NULL` instead of exposing zero.
     pub(crate) const fn if_known(self) -> Self {
         Self {
-            null: Null::Absent,
+            null: NullHandling::Absent,
             ..self
         }
     }
@@ -178,13 +178,13 @@ impl Metric {
     }
 }
 
-impl Table {
+impl MetricQuery {
     /// Whether a server of this version supports the query.
     pub(crate) fn is_in(&self, version: Version) -> bool {
         self.since <= version && version < self.until
     }
 
-    fn metrics(&self, version: Version) -> impl Iterator<Item = &'static Metric> {
+    fn metrics(&self, version: Version) -> impl Iterator<Item = &'static ColumnMetric> {
         let metrics = self.metrics.iter();
         metrics.filter(move |metric| metric.is_in(version))
     }
@@ -208,7 +208,7 @@ impl Table {
     pub(crate) fn write(
         &self,
         version: Version,
-        rows: &Rows,
+        rows: &ResultSet,
         common: &[(&str, &str)],
         page: &mut Exposition,
     ) {
@@ -223,8 +223,8 @@ impl Table {
             for (metric, value) in self.metrics(version).zip(&row[texts.len()..]) {
                 let value = match (value.as_deref().and_then(number), metric.null) {
                     (Some(value), _) => value,
-                    (None, Null::Zero) => 0.0,
-                    (None, Null::Absent) => continue,
+                    (None, NullHandling::Zero) => 0.0,
+                    (None, NullHandling::Absent) => continue,
                 };
                 let labels: Vec<(&str, &str)> =
                     shared.iter().copied().chain(metric.label).collect();
@@ -269,7 +269,7 @@ pub(crate) fn quoted(text: &str) -> String {
 mod tests {
     use super::*;
 
-    const EXAMPLE: Table = Table {
+    const EXAMPLE: MetricQuery = MetricQuery {
         prefixes: &["db_"],
         labels: &[("name", "x.name")],
         metrics: &[
@@ -288,7 +288,7 @@ mod tests {
             EXAMPLE.query([9, 6, 0], &hidden),
             "SELECT x.name, x.bytes, old_total FROM x WHERE name <> 'it''s'"
         );
-        let rows = Rows::of(&[], &[&["a", "12", "-"], &["b", "-", "3"]]);
+        let rows = ResultSet::of(&[], &[&["a", "12", "-"], &["b", "-", "3"]]);
         let mut page = Exposition::new();
         EXAMPLE.write([10, 1, 0], &rows, &[("server", "s")], &mut page);
         assert_eq!(

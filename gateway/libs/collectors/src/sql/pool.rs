@@ -11,7 +11,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{ConnectError, Connection, PING, Query, QueryError, Rows};
+use super::{ConnectError, PING, QueryError, ResultSet, SqlConnection, SqlQuery};
 
 /// Timeouts for logging in and for checking an idle connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,13 +21,13 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A pool of connections to one server.
-pub(crate) struct Pool<C: Connection> {
+pub(crate) struct ConnectionPool<C: SqlConnection> {
     source: C::Source,
     permits: Semaphore,
     idle: Mutex<Vec<C>>,
 }
 
-impl<C: Connection> Pool<C> {
+impl<C: SqlConnection> ConnectionPool<C> {
     /// Creates a pool of at most `connections` connections, which are opened on demand.
     pub(crate) fn new(source: C::Source, connections: usize) -> Self {
         Self {
@@ -45,7 +45,7 @@ impl<C: Connection> Pool<C> {
     ///
     /// # Errors
     /// If connecting or logging in fails.
-    pub(crate) async fn lease(&self) -> Result<Lease<'_, C>, ConnectError> {
+    pub(crate) async fn lease(&self) -> Result<ConnectionLease<'_, C>, ConnectError> {
         let place = self.place().await?;
         let kept = self.idle(Vec::pop);
         if let Some(connection) = kept {
@@ -67,7 +67,10 @@ impl<C: Connection> Pool<C> {
     ///
     /// # Errors
     /// If connecting or logging in fails.
-    pub(crate) async fn visit(&self, source: &C::Source) -> Result<Lease<'_, C>, ConnectError> {
+    pub(crate) async fn visit(
+        &self,
+        source: &C::Source,
+    ) -> Result<ConnectionLease<'_, C>, ConnectError> {
         let place = self.place().await?;
         self.open(source, place, false).await
     }
@@ -79,7 +82,7 @@ impl<C: Connection> Pool<C> {
     pub(crate) async fn run_query(
         &self,
         sql: impl FnOnce(&C) -> String + Send,
-    ) -> Result<Rows, QueryError> {
+    ) -> Result<ResultSet, QueryError> {
         let mut lease = self.lease().await?;
         let sql = sql(lease.connection());
         lease.run_query(&sql).await
@@ -95,13 +98,18 @@ impl<C: Connection> Pool<C> {
         source: &C::Source,
         place: SemaphorePermit<'p>,
         is_kept: bool,
-    ) -> Result<Lease<'p, C>, ConnectError> {
+    ) -> Result<ConnectionLease<'p, C>, ConnectError> {
         let connection = C::open(source, Instant::now() + CONNECT_TIMEOUT).await?;
         Ok(self.leased(connection, place, is_kept))
     }
 
-    fn leased<'p>(&'p self, connection: C, place: SemaphorePermit<'p>, keep: bool) -> Lease<'p, C> {
-        Lease {
+    fn leased<'p>(
+        &'p self,
+        connection: C,
+        place: SemaphorePermit<'p>,
+        keep: bool,
+    ) -> ConnectionLease<'p, C> {
+        ConnectionLease {
             pool: self,
             connection: Some(connection),
             is_reusable: true,
@@ -115,15 +123,15 @@ impl<C: Connection> Pool<C> {
     }
 }
 
-impl<C: Connection> fmt::Debug for Pool<C> {
+impl<C: SqlConnection> fmt::Debug for ConnectionPool<C> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.source.fmt(formatter)
     }
 }
 
 /// A connection borrowed from the pool.
-pub(crate) struct Lease<'p, C: Connection> {
-    pool: &'p Pool<C>,
+pub(crate) struct ConnectionLease<'p, C: SqlConnection> {
+    pool: &'p ConnectionPool<C>,
     /// `Some` until the lease is dropped.
     connection: Option<C>,
     /// False if an abandoned query may still be running, which rules out reuse.
@@ -132,7 +140,7 @@ pub(crate) struct Lease<'p, C: Connection> {
     _place: SemaphorePermit<'p>,
 }
 
-impl<C: Connection> Lease<'_, C> {
+impl<C: SqlConnection> ConnectionLease<'_, C> {
     /// Returns the underlying connection.
     pub(crate) fn connection(&self) -> &C {
         match &self.connection {
@@ -145,14 +153,14 @@ impl<C: Connection> Lease<'_, C> {
     ///
     /// # Errors
     /// If the query fails or times out.
-    pub(crate) async fn run_query(&mut self, sql: &str) -> Result<Rows, QueryError> {
+    pub(crate) async fn run_query(&mut self, sql: &str) -> Result<ResultSet, QueryError> {
         self.query_until(sql, Instant::now() + QUERY_TIMEOUT).await
     }
 
-    async fn query_until(&mut self, sql: &str, deadline: Instant) -> Result<Rows, QueryError> {
-        let query = Query {
+    async fn query_until(&mut self, sql: &str, deadline: Instant) -> Result<ResultSet, QueryError> {
+        let query = SqlQuery {
             sql: sql.to_owned(),
-            ..Query::default()
+            ..SqlQuery::default()
         };
         let Some(connection) = &mut self.connection else {
             return Err(QueryError::Connection("connection closed".to_owned()));
@@ -164,7 +172,7 @@ impl<C: Connection> Lease<'_, C> {
     }
 }
 
-impl<C: Connection> Drop for Lease<'_, C> {
+impl<C: SqlConnection> Drop for ConnectionLease<'_, C> {
     fn drop(&mut self) {
         if let Some(connection) = self.connection.take()
             && self.is_reusable
@@ -192,7 +200,7 @@ mod tests {
     #[derive(Debug, Default)]
     struct LoginCounter(AtomicUsize);
 
-    impl Connection for MockConnection {
+    impl SqlConnection for MockConnection {
         type Source = Arc<LoginCounter>;
 
         async fn open(place: &Arc<LoginCounter>, _: Instant) -> Result<Self, ConnectError> {
@@ -200,14 +208,18 @@ mod tests {
             Ok(Self)
         }
 
-        async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
+        async fn query(
+            &mut self,
+            query: &SqlQuery,
+            deadline: Instant,
+        ) -> Result<ResultSet, QueryError> {
             match query.sql.as_str() {
                 "hang" => {
                     sleep_until(deadline).await;
                     Err(QueryError::Timeout)
                 }
                 "break" => Err(QueryError::Connection("gone".to_owned())),
-                sql => Ok(Rows::of(&[sql], &[])),
+                sql => Ok(ResultSet::of(&[sql], &[])),
             }
         }
     }
@@ -215,7 +227,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn hung_query_does_not_block_other_queries() {
         let place = Arc::new(LoginCounter::default());
-        let pool = Pool::<MockConnection>::new(place.clone(), 2);
+        let pool = ConnectionPool::<MockConnection>::new(place.clone(), 2);
         let run_query = |sql: &'static str| pool.run_query(move |_| sql.to_owned());
         let opened = || place.0.load(Ordering::Relaxed);
         let (hung, answered) = tokio::join!(run_query("hang"), async {

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{ConnectError, QueryError, Rows};
+use super::{ConnectError, QueryError, ResultSet};
 
 /// Timeout for checking an idle connection.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -18,7 +18,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const PING: &str = "SELECT 1";
 
 /// A database connection. Dropping it should soon stop any running query on the server.
-pub(crate) trait Connection: Sized + Send {
+pub(crate) trait SqlConnection: Sized + Send {
     /// The server's address and credentials.
     type Source: fmt::Debug + Send + Sync;
 
@@ -31,14 +31,14 @@ pub(crate) trait Connection: Sized + Send {
     /// Runs a query, giving up at `deadline`.
     fn query(
         &mut self,
-        query: &Query,
+        query: &SqlQuery,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Rows, QueryError>> + Send;
+    ) -> impl Future<Output = Result<ResultSet, QueryError>> + Send;
 }
 
 /// A SQL query and its options.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Query {
+pub(crate) struct SqlQuery {
     pub sql: String,
     /// Whether the query is user-defined, so that its column types must be inspected.
     pub is_foreign: bool,
@@ -54,7 +54,7 @@ pub(crate) struct PlannedQuery<P> {
     pub part: P,
     /// Identifies the query in logs.
     pub name: String,
-    pub query: Query,
+    pub query: SqlQuery,
 }
 
 /// The result of one query.
@@ -62,28 +62,28 @@ pub(crate) struct PlannedQuery<P> {
 pub(crate) struct QueryResult<P> {
     pub part: P,
     pub name: String,
-    pub result: Result<Rows, QueryError>,
+    pub result: Result<ResultSet, QueryError>,
     pub took: Duration,
 }
 
 /// A server, or one database of it.
-pub(crate) struct Server<C: Connection> {
+pub(crate) struct DatabaseServer<C: SqlConnection> {
     pub source: C::Source,
-    state: Mutex<State<C>>,
+    state: Mutex<ServerState<C>>,
 }
 
-struct State<C> {
+struct ServerState<C> {
     /// The idle connection.
     connection: Option<C>,
     /// The queries that timed out during the last scrape.
     slow: BTreeSet<String>,
     /// Cached results and their expiry times.
-    cached: HashMap<String, (Instant, Rows)>,
+    cached: HashMap<String, (Instant, ResultSet)>,
 }
 
-impl<C: Connection> Server<C> {
+impl<C: SqlConnection> DatabaseServer<C> {
     pub(crate) fn new(source: C::Source) -> Self {
-        let state = State {
+        let state = ServerState {
             connection: None,
             slow: BTreeSet::new(),
             cached: HashMap::new(),
@@ -94,7 +94,7 @@ impl<C: Connection> Server<C> {
         }
     }
 
-    fn state<T>(&self, action: impl FnOnce(&mut State<C>) -> T) -> T {
+    fn state<T>(&self, action: impl FnOnce(&mut ServerState<C>) -> T) -> T {
         action(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -130,7 +130,7 @@ impl<C: Connection> Server<C> {
             }
             let result = match result {
                 Ok(rows) => Ok(rows),
-                Err(QueryError::Unsupported) => Ok(Rows::default()),
+                Err(QueryError::Unsupported) => Ok(ResultSet::default()),
                 Err(QueryError::Timeout) => {
                     self.state(|state| state.slow.insert(name.clone()));
                     Err(QueryError::Timeout)
@@ -152,9 +152,9 @@ impl<C: Connection> Server<C> {
     async fn connect(&self, deadline: Instant) -> Result<C, ConnectError> {
         let kept = self.state(|state| state.connection.take());
         if let Some(mut kept) = kept {
-            let ping = Query {
+            let ping = SqlQuery {
                 sql: PING.to_owned(),
-                ..Query::default()
+                ..SqlQuery::default()
             };
             let limit = deadline.min(Instant::now() + PING_TIMEOUT);
             if kept.query(&ping, limit).await.is_ok() {
@@ -167,9 +167,9 @@ impl<C: Connection> Server<C> {
     async fn run_query(
         &self,
         connection: &mut C,
-        query: &Query,
+        query: &SqlQuery,
         deadline: Instant,
-    ) -> Result<Rows, QueryError> {
+    ) -> Result<ResultSet, QueryError> {
         let now = Instant::now();
         let cached = self.state(|state| state.cached.get(&query.sql).cloned());
         if let Some((_, rows)) = cached.filter(|(until, _)| *until > now) {
@@ -191,7 +191,7 @@ fn half(now: Instant, deadline: Instant) -> Instant {
     now + deadline.saturating_duration_since(now) / 2
 }
 
-impl<C: Connection> fmt::Debug for Server<C> {
+impl<C: SqlConnection> fmt::Debug for DatabaseServer<C> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.source.fmt(formatter)
     }
@@ -214,7 +214,7 @@ mod tests {
     #[derive(Debug, Default)]
     struct LoginCounter(AtomicUsize);
 
-    impl Connection for MockConnection {
+    impl SqlConnection for MockConnection {
         type Source = Arc<LoginCounter>;
 
         async fn open(place: &Arc<LoginCounter>, _: Instant) -> Result<Self, ConnectError> {
@@ -222,7 +222,11 @@ mod tests {
             Ok(Self)
         }
 
-        async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
+        async fn query(
+            &mut self,
+            query: &SqlQuery,
+            deadline: Instant,
+        ) -> Result<ResultSet, QueryError> {
             match query.sql.as_str() {
                 "hang" => {
                     sleep_until(deadline).await;
@@ -231,7 +235,7 @@ mod tests {
                 "refuse" => Err(QueryError::Rejected("no".to_owned())),
                 sql => {
                     sleep(Duration::from_millis(10)).await;
-                    Ok(Rows::of(&[sql], &[]))
+                    Ok(ResultSet::of(&[sql], &[]))
                 }
             }
         }
@@ -241,9 +245,9 @@ mod tests {
         let run_query = |name: &&str| PlannedQuery {
             part: (),
             name: (*name).to_owned(),
-            query: Query {
+            query: SqlQuery {
                 sql: (*name).to_owned(),
-                ..Query::default()
+                ..SqlQuery::default()
             },
         };
         names.iter().map(run_query).collect()
@@ -252,7 +256,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn hung_query_does_not_starve_others() {
         let place = Arc::new(LoginCounter::default());
-        let server = Server::<MockConnection>::new(place.clone());
+        let server = DatabaseServer::<MockConnection>::new(place.clone());
         let run_queries = async || {
             let begun = Instant::now();
             let deadline = begun + Duration::from_secs(8);

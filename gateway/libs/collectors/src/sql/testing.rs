@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
-use super::{Rows, Table, Version};
+use super::{MetricQuery, ResultSet, Version};
 
-impl Rows {
+impl ResultSet {
     /// Builds rows in which `-` stands for `NULL`.
     pub(crate) fn of(columns: &[&str], rows: &[&[&str]]) -> Self {
         let value = |text: &&str| (*text != "-").then(|| (*text).to_owned());
@@ -19,7 +19,7 @@ impl Rows {
 /// Returns the `name type` lines of `original` that no table provides at this version.
 pub(crate) fn missing<'a>(
     original: &'a str,
-    tables: &[&[Table]],
+    tables: &[&[MetricQuery]],
     version: Version,
 ) -> Vec<&'a str> {
     let mut ours = HashSet::new();

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::page::Page;
+use crate::page::ExpositionWriter;
 
 /// Counts by label value, such as an event type or an error reason.
 type CountsByLabel = BTreeMap<&'static str, f64>;
 
 /// Counters since startup.
 #[derive(Clone, Debug, Default)]
-pub struct Counts {
+pub struct StatsdCounts {
     /// UDP datagrams received.
     pub udp_packets: f64,
     /// Unix socket datagrams received.
@@ -39,12 +39,12 @@ pub struct Counts {
     pub(super) metrics: CountsByLabel,
 }
 
-impl Counts {
+impl StatsdCounts {
     pub(super) fn invalid(&mut self, reason: &'static str) {
         *self.invalid.entry(reason).or_default() += 1.0;
     }
 
-    pub(super) fn write(&self, mappings: usize, page: &mut Page) {
+    pub(super) fn write(&self, mappings: usize, page: &mut ExpositionWriter) {
         for (name, help, value) in [
             (
                 "event_queue_flushed_total",

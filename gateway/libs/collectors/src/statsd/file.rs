@@ -9,19 +9,19 @@ use syntax::parse_duration;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct File {
-    pub(super) defaults: Defaults,
-    pub(super) mappings: Vec<Entry>,
+pub(super) struct MappingFile {
+    pub(super) defaults: MappingDefaults,
+    pub(super) mappings: Vec<MappingEntry>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Defaults {
-    pub(super) observer_type: Option<Observer>,
-    pub(super) timer_type: Option<Observer>,
+pub(super) struct MappingDefaults {
+    pub(super) observer_type: Option<ObserverType>,
+    pub(super) timer_type: Option<ObserverType>,
     pub(super) buckets: Vec<f64>,
     pub(super) quantiles: Vec<QuantileObjective>,
-    pub(super) match_type: Match,
+    pub(super) match_type: MatchType,
     pub(super) glob_disable_ordering: bool,
     #[serde(deserialize_with = "duration")]
     pub(super) ttl: Duration,
@@ -31,18 +31,18 @@ pub(super) struct Defaults {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Entry {
+pub(super) struct MappingEntry {
     pub(super) r#match: String,
     pub(super) name: String,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) honor_labels: bool,
-    pub(super) observer_type: Option<Observer>,
-    pub(super) timer_type: Option<Observer>,
+    pub(super) observer_type: Option<ObserverType>,
+    pub(super) timer_type: Option<ObserverType>,
     pub(super) buckets: Vec<f64>,
     pub(super) quantiles: Vec<QuantileObjective>,
-    pub(super) match_type: Option<Match>,
+    pub(super) match_type: Option<MatchType>,
     pub(super) help: String,
-    pub(super) action: Action,
+    pub(super) action: MappingAction,
     pub(super) match_metric_type: Option<MetricType>,
     #[serde(deserialize_with = "duration")]
     pub(super) ttl: Duration,
@@ -53,14 +53,14 @@ pub(super) struct Entry {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Observer {
+pub(super) enum ObserverType {
     Histogram,
     Summary,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Match {
+pub(super) enum MatchType {
     #[default]
     Glob,
     Regex,
@@ -68,7 +68,7 @@ pub(super) enum Match {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Action {
+pub(super) enum MappingAction {
     #[default]
     Map,
     Drop,

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::counts::Counts;
+use super::counts::StatsdCounts;
 
 /// Maximum number of events per sample, which corresponds to a sample rate of one in a million.
 const TIMES_MAX: f64 = 1e6;
 
 /// The enabled tag formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Tags {
+pub struct TagFormats {
     /// `name:1|c|#tag:value,other:value`.
     pub dogstatsd: bool,
     /// `name,tag=value,other=value:1|c`.
@@ -22,7 +22,7 @@ pub struct Tags {
 
 /// The type of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Kind {
+pub(super) enum EventKind {
     Counter,
     Gauge,
     /// A relative gauge update.
@@ -33,9 +33,9 @@ pub(super) enum Kind {
 
 /// A parsed sample.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Event {
+pub(super) struct StatsdEvent {
     pub(super) name: String,
-    pub(super) kind: Kind,
+    pub(super) kind: EventKind,
     pub(super) value: f64,
     /// The number of occurrences, derived from the sample rate.
     pub(super) times: u64,
@@ -43,7 +43,7 @@ pub(super) struct Event {
 }
 
 /// Parses a line, counting errors in `counts`.
-pub(super) fn read(line: &[u8], tags: Tags, counts: &mut Counts) -> Vec<Event> {
+pub(super) fn read(line: &[u8], tags: TagFormats, counts: &mut StatsdCounts) -> Vec<StatsdEvent> {
     if line.is_empty() {
         return Vec::new();
     }
@@ -94,15 +94,15 @@ pub(super) fn read(line: &[u8], tags: Tags, counts: &mut Counts) -> Vec<Event> {
     events
 }
 
-impl Tags {
+impl TagFormats {
     fn sample(
         self,
         name: &str,
         value: &str,
         suffix: &str,
         labels: &mut BTreeMap<String, String>,
-        counts: &mut Counts,
-    ) -> Result<Option<Event>, &'static str> {
+        counts: &mut StatsdCounts,
+    ) -> Result<Option<StatsdEvent>, &'static str> {
         let parts: Vec<&str> = suffix.split('|').collect();
         let (kind, more) = parts.split_first().ok_or("malformed_component")?;
         if kind.is_empty() || more.len() > 2 || more.iter().any(|part| part.is_empty()) {
@@ -141,19 +141,19 @@ impl Tags {
             counts.tags += 1.0;
         }
         let (kind, value) = match *kind {
-            "c" => (Kind::Counter, value),
-            "g" if is_change => (Kind::Change, value),
-            "g" => (Kind::Gauge, value),
+            "c" => (EventKind::Counter, value),
+            "g" if is_change => (EventKind::Change, value),
+            "g" => (EventKind::Gauge, value),
             // Convert to seconds, the Prometheus base unit.
-            "ms" => (Kind::Observer, value / 1e3),
-            "h" | "d" => (Kind::Observer, value),
+            "ms" => (EventKind::Observer, value / 1e3),
+            "h" | "d" => (EventKind::Observer, value),
             _ => return Err("illegal_event"),
         };
         // A NaN or infinity would corrupt the sum permanently.
-        if kind != Kind::Gauge && !value.is_finite() {
+        if kind != EventKind::Gauge && !value.is_finite() {
             return Err("malformed_value");
         }
-        Ok((times >= 1.0).then(|| Event {
+        Ok((times >= 1.0).then(|| StatsdEvent {
             name: name.to_owned(),
             kind,
             value,
@@ -167,7 +167,7 @@ impl Tags {
         self,
         name: &str,
         labels: &mut BTreeMap<String, String>,
-        counts: &mut Counts,
+        counts: &mut StatsdCounts,
     ) -> String {
         if self.signalfx && name.contains(['[', ']']) {
             let inner = name.split_once('[').and_then(|(before, rest)| {
@@ -202,7 +202,7 @@ fn add<'a>(
     tags: impl Iterator<Item = &'a str>,
     separator: char,
     labels: &mut BTreeMap<String, String>,
-    counts: &mut Counts,
+    counts: &mut StatsdCounts,
 ) {
     let mut tags = tags.peekable();
     while let Some(tag) = tags.next() {
@@ -246,7 +246,7 @@ pub(super) fn sanitize_name(name: &str) -> String {
 mod tests {
     use super::*;
 
-    const ALL: Tags = Tags {
+    const ALL: TagFormats = TagFormats {
         dogstatsd: true,
         influxdb: true,
         librato: true,
@@ -254,8 +254,8 @@ mod tests {
     };
 
     /// Formats events as `name{labels} kind value`, followed by `* times` if repeated.
-    fn render(line: &str, tags: Tags) -> (Vec<String>, Counts) {
-        let mut counts = Counts::default();
+    fn render(line: &str, tags: TagFormats) -> (Vec<String>, StatsdCounts) {
+        let mut counts = StatsdCounts::default();
         let events = read(line.as_bytes(), tags, &mut counts)
             .into_iter()
             .map(|event| {
@@ -302,7 +302,7 @@ mod tests {
         ] {
             assert_eq!(render(line, ALL).0, events, "{line}");
         }
-        let none = Tags {
+        let none = TagFormats {
             dogstatsd: false,
             influxdb: false,
             librato: false,

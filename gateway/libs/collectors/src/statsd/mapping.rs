@@ -6,8 +6,11 @@ use regex::{Captures, Regex, RegexBuilder};
 use syntax::pattern::{expand, translate};
 
 use super::{
-    file::{Action, Defaults, Entry, File, Match, MetricType, Observer, SummaryOptions},
-    line::Kind,
+    file::{
+        MappingAction, MappingDefaults, MappingEntry, MappingFile, MatchType, MetricType,
+        ObserverType, SummaryOptions,
+    },
+    line::EventKind,
     quantiles::Target,
 };
 
@@ -67,7 +70,7 @@ pub enum MappingError {
 
 /// How observations are aggregated.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Aggregation {
+pub(super) enum ObserverAggregation {
     Histogram(Vec<f64>),
     Summary {
         quantiles: Vec<Target>,
@@ -78,7 +81,7 @@ pub(super) enum Aggregation {
 
 /// The metric that an event maps to.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Mapped {
+pub(super) struct MappedMetric {
     pub(super) name: String,
     pub(super) labels: Vec<(String, String)>,
     /// Whether the event's own labels take precedence over these.
@@ -86,45 +89,45 @@ pub(super) struct Mapped {
     pub(super) help: String,
     pub(super) ttl: Duration,
     pub(super) scale: f64,
-    pub(super) shape: Aggregation,
+    pub(super) shape: ObserverAggregation,
 }
 
 /// The result of looking up a name in the mappings.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Outcome {
-    Mapped(Mapped),
+pub(super) enum MappingOutcome {
+    Mapped(MappedMetric),
     Dropped,
     Unmapped,
 }
 
 #[derive(Debug)]
-struct Rule {
+struct MappingRule {
     pattern: Regex,
     kind: Option<MetricType>,
     is_dropped: bool,
     /// The name and label values may refer to the pattern's capture groups.
-    template: Mapped,
+    template: MappedMetric,
 }
 
 /// All mappings, in matching order.
 #[derive(Debug)]
-pub struct Mappings {
-    rules: Vec<Rule>,
+pub struct MetricMapper {
+    rules: Vec<MappingRule>,
     ttl: Duration,
-    shape: Aggregation,
+    shape: ObserverAggregation,
 }
 
-impl Default for Mappings {
+impl Default for MetricMapper {
     fn default() -> Self {
         Self {
             rules: Vec::new(),
             ttl: Duration::ZERO,
-            shape: Defaults::default().shape(None, None, None),
+            shape: MappingDefaults::default().shape(None, None, None),
         }
     }
 }
 
-impl Mappings {
+impl MetricMapper {
     /// Parses a `statsd_exporter` mapping file.
     ///
     /// # Errors
@@ -133,7 +136,7 @@ impl Mappings {
         if text.trim().is_empty() {
             return Ok(Self::default());
         }
-        let mut file: File = serde_saphyr::from_str(text).map_err(Box::new)?;
+        let mut file: MappingFile = serde_saphyr::from_str(text).map_err(Box::new)?;
         file.defaults.adopt_old_names();
         let mut rules = Vec::new();
         for entry in &file.mappings {
@@ -165,27 +168,27 @@ impl Mappings {
     }
 
     /// Finds the first mapping for events of this name and kind.
-    pub(super) fn find(&self, name: &str, kind: Kind) -> Outcome {
+    pub(super) fn find(&self, name: &str, kind: EventKind) -> MappingOutcome {
         let kind = match kind {
-            Kind::Counter => MetricType::Counter,
-            Kind::Gauge | Kind::Change => MetricType::Gauge,
-            Kind::Observer => MetricType::Observer,
+            EventKind::Counter => MetricType::Counter,
+            EventKind::Gauge | EventKind::Change => MetricType::Gauge,
+            EventKind::Observer => MetricType::Observer,
         };
         let rules = self.rules.iter();
         let mut fitting = rules.filter(|rule| rule.kind.is_none_or(|wanted| wanted == kind));
         let found = fitting.find_map(|rule| Some((rule, rule.pattern.captures(name)?)));
         match found {
-            None => Outcome::Unmapped,
-            Some((rule, _)) if rule.is_dropped => Outcome::Dropped,
+            None => MappingOutcome::Unmapped,
+            Some((rule, _)) if rule.is_dropped => MappingOutcome::Dropped,
             Some((rule, captures)) => {
-                Outcome::Mapped(rule.template.filled(&rule.pattern, &captures))
+                MappingOutcome::Mapped(rule.template.filled(&rule.pattern, &captures))
             }
         }
     }
 
     /// Returns the default metric for an event that matches no mapping.
-    pub(super) fn unmapped(&self, name: &str) -> Mapped {
-        Mapped {
+    pub(super) fn unmapped(&self, name: &str) -> MappedMetric {
+        MappedMetric {
             name: name.to_owned(),
             labels: Vec::new(),
             honors_labels: false,
@@ -197,7 +200,7 @@ impl Mappings {
     }
 }
 
-impl Mapped {
+impl MappedMetric {
     fn filled(&self, pattern: &Regex, captures: &Captures) -> Self {
         let fill = |template: &str| {
             let mut text = String::new();
@@ -216,7 +219,7 @@ impl Mapped {
     }
 }
 
-impl Defaults {
+impl MappingDefaults {
     fn adopt_old_names(&mut self) {
         self.observer_type = self.observer_type.or(self.timer_type);
         if self.summary_options.quantiles.is_empty() {
@@ -230,11 +233,11 @@ impl Defaults {
     /// Resolves the aggregation from a mapping's options, falling back to the defaults.
     fn shape(
         &self,
-        observer: Option<Observer>,
+        observer: Option<ObserverType>,
         buckets: Option<&[f64]>,
         summary: Option<&SummaryOptions>,
-    ) -> Aggregation {
-        if observer.or(self.observer_type) == Some(Observer::Histogram) {
+    ) -> ObserverAggregation {
+        if observer.or(self.observer_type) == Some(ObserverType::Histogram) {
             let given: [&[f64]; 3] = [
                 buckets.unwrap_or_default(),
                 &self.histogram_options.buckets,
@@ -245,7 +248,7 @@ impl Defaults {
             buckets.retain(|bound| bound.is_finite());
             buckets.sort_by(f64::total_cmp);
             buckets.dedup();
-            return Aggregation::Histogram(buckets);
+            return ObserverAggregation::Histogram(buckets);
         }
         let own = summary.cloned().unwrap_or_default();
         let of_all = &self.summary_options;
@@ -259,7 +262,7 @@ impl Defaults {
         };
         let steps = [own.age_buckets, of_all.age_buckets];
         let steps = steps.into_iter().find(|steps| *steps > 0);
-        Aggregation::Summary {
+        ObserverAggregation::Summary {
             quantiles: quantiles.map_or(QUANTILES.to_vec(), |quantiles| {
                 let quantiles = quantiles.iter();
                 quantiles
@@ -272,13 +275,13 @@ impl Defaults {
     }
 }
 
-impl Entry {
-    fn is_regex(&self, defaults: &Defaults) -> bool {
-        self.match_type.unwrap_or(defaults.match_type) == Match::Regex
+impl MappingEntry {
+    fn is_regex(&self, defaults: &MappingDefaults) -> bool {
+        self.match_type.unwrap_or(defaults.match_type) == MatchType::Regex
     }
 
-    fn rule(&self, defaults: &Defaults) -> Result<Rule, RuleError> {
-        let is_dropped = self.action == Action::Drop;
+    fn rule(&self, defaults: &MappingDefaults) -> Result<MappingRule, RuleError> {
+        let is_dropped = self.action == MappingAction::Drop;
         if self.name.is_empty() && !is_dropped {
             return Err(RuleError::NoName);
         }
@@ -294,10 +297,10 @@ impl Entry {
             .or(defaults.observer_type);
         let (histogram, summary) = (&self.histogram_options, &self.summary_options);
         match observer {
-            Some(Observer::Histogram) if summary.is_some() => {
+            Some(ObserverType::Histogram) if summary.is_some() => {
                 return Err(RuleError::HistogramWithSummaryOptions);
             }
-            Some(Observer::Summary) if histogram.is_some() => {
+            Some(ObserverType::Summary) if histogram.is_some() => {
                 return Err(RuleError::SummaryWithHistogramOptions);
             }
             _ => {}
@@ -317,7 +320,7 @@ impl Entry {
             (true, _) => summary.quantiles.clone_from(&self.quantiles),
             _ => {}
         }
-        Ok(Rule {
+        Ok(MappingRule {
             pattern: if self.is_regex(defaults) {
                 regex(&self.r#match)?
             } else {
@@ -325,7 +328,7 @@ impl Entry {
             },
             kind: self.match_metric_type,
             is_dropped,
-            template: Mapped {
+            template: MappedMetric {
                 name: self.name.clone(),
                 labels: self.labels.clone().into_iter().collect(),
                 honors_labels: self.honor_labels,
@@ -415,21 +418,21 @@ mappings:
     job: "$1"
 "#;
 
-    fn mapped(mappings: &Mappings, name: &str, kind: Kind) -> Mapped {
+    fn mapped(mappings: &MetricMapper, name: &str, kind: EventKind) -> MappedMetric {
         match mappings.find(name, kind) {
-            Outcome::Mapped(mapped) => mapped,
+            MappingOutcome::Mapped(mapped) => mapped,
             other => panic!("{name}: {other:?}"),
         }
     }
 
     #[test]
     fn maps_names_to_metrics() {
-        let mappings = Mappings::parse(FILE).unwrap();
+        let mappings = MetricMapper::parse(FILE).unwrap();
         assert_eq!(mappings.len(), 6);
         let first = mapped(
             &mappings,
             "test.dispatcher.FooProcessor.send.ok",
-            Kind::Observer,
+            EventKind::Observer,
         );
         assert_eq!(first.name, "dispatcher_events_total");
         let labels = [
@@ -439,16 +442,16 @@ mappings:
         ];
         let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(first.labels, labels);
-        assert_eq!(first.shape, Aggregation::Histogram(vec![0.5, 1.0]));
+        assert_eq!(first.shape, ObserverAggregation::Histogram(vec![0.5, 1.0]));
         assert_eq!(first.ttl, Duration::from_secs(5400));
 
-        let second = mapped(&mappings, "web.signup.a.b", Kind::Counter);
+        let second = mapped(&mappings, "web.signup.a.b", EventKind::Counter);
         assert_eq!(
             (&*second.name, &*second.help, second.scale),
             ("signup_web", "Signups", 0.001)
         );
         assert!(second.honors_labels && second.ttl == Duration::from_secs(5));
-        let Aggregation::Summary {
+        let ObserverAggregation::Summary {
             quantiles,
             age,
             steps,
@@ -458,15 +461,24 @@ mappings:
         };
         assert_eq!((quantiles, age, steps), (vec![(0.9, 0.02)], AGE, AGE_STEPS));
 
-        let third = mapped(&mappings, "web.a.load_time", Kind::Observer);
+        let third = mapped(&mappings, "web.a.load_time", EventKind::Observer);
         assert_eq!(third.name, "load_seconds");
         assert_eq!(third.labels, [("job".to_owned(), "web.a".to_owned())]);
-        assert_eq!(mapped(&mappings, "client.x", Kind::Change).name, "gauge");
-        assert_eq!(mappings.find("client.x", Kind::Counter), Outcome::Unmapped);
-        assert_eq!(mappings.find("secret.x", Kind::Counter), Outcome::Dropped);
         assert_eq!(
-            mappings.find("secret.x.y", Kind::Counter),
-            Outcome::Unmapped
+            mapped(&mappings, "client.x", EventKind::Change).name,
+            "gauge"
+        );
+        assert_eq!(
+            mappings.find("client.x", EventKind::Counter),
+            MappingOutcome::Unmapped
+        );
+        assert_eq!(
+            mappings.find("secret.x", EventKind::Counter),
+            MappingOutcome::Dropped
+        );
+        assert_eq!(
+            mappings.find("secret.x.y", EventKind::Counter),
+            MappingOutcome::Unmapped
         );
     }
 
@@ -475,9 +487,9 @@ mappings:
         let file = "defaults: {glob_disable_ordering: true}\nmappings:\n\
                     - {match: 'a.*.*', name: vague}\n- {match: 'a.*.c', name: late}\n\
                     - {match: 'a.b.*', name: early}";
-        let mappings = Mappings::parse(file).unwrap();
+        let mappings = MetricMapper::parse(file).unwrap();
         for (name, metric) in [("a.b.c", "early"), ("a.x.c", "late"), ("a.x.x", "vague")] {
-            assert_eq!(mapped(&mappings, name, Kind::Counter).name, metric);
+            assert_eq!(mapped(&mappings, name, EventKind::Counter).name, metric);
         }
     }
 
@@ -502,7 +514,7 @@ mappings:
                 "is a histogram but",
             ),
         ] {
-            let error = Mappings::parse(&format!("mappings:\n- {mapping}"))
+            let error = MetricMapper::parse(&format!("mappings:\n- {mapping}"))
                 .unwrap_err()
                 .to_string();
             assert!(error.contains(why), "{mapping}: {error}");

@@ -9,10 +9,10 @@ mod quantiles;
 mod relay;
 mod store;
 
-pub use counts::Counts;
-pub use line::Tags;
-pub use mapping::{MappingError, Mappings, RuleError};
-pub use relay::Relay;
+pub use counts::StatsdCounts;
+pub use line::TagFormats;
+pub use mapping::{MappingError, MetricMapper, RuleError};
+pub use relay::RelayBuffer;
 
 use std::{
     collections::HashMap,
@@ -22,43 +22,43 @@ use std::{
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
-use crate::page::Page;
-use line::{Event, Kind};
-use mapping::Outcome;
-use store::{Store, StoreError};
+use crate::page::ExpositionWriter;
+use line::{EventKind, StatsdEvent};
+use mapping::MappingOutcome;
+use store::{MetricStore, StoreError};
 
 /// The aggregated state of all events received so far.
 #[derive(Debug)]
-pub struct Statsd {
-    tags: Tags,
+pub struct StatsdAggregator {
+    tags: TagFormats,
     /// Maximum number of entries in the mapping cache.
     remembered_max: usize,
-    state: Mutex<State>,
+    state: Mutex<AggregatorState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    mappings: Mappings,
-    counts: Counts,
-    store: Store,
-    remembered: HashMap<(String, Kind), Outcome>,
+struct AggregatorState {
+    mappings: MetricMapper,
+    counts: StatsdCounts,
+    store: MetricStore,
+    remembered: HashMap<(String, EventKind), MappingOutcome>,
 }
 
-impl Statsd {
+impl StatsdAggregator {
     /// Creates the collector with the given tag formats, mappings and mapping cache size.
-    pub fn new(tags: Tags, mappings: Mappings, remembered_max: usize) -> Self {
+    pub fn new(tags: TagFormats, mappings: MetricMapper, remembered_max: usize) -> Self {
         Self {
             tags,
             remembered_max,
-            state: Mutex::new(State {
+            state: Mutex::new(AggregatorState {
                 mappings,
-                ..State::default()
+                ..AggregatorState::default()
             }),
         }
     }
 
     /// Replaces the mappings. Existing series are kept unless their type changes.
-    pub fn map(&self, mappings: Mappings) {
+    pub fn map(&self, mappings: MetricMapper) {
         let mut state = self.state();
         state.mappings = mappings;
         state.remembered.clear();
@@ -80,13 +80,13 @@ impl Statsd {
     }
 
     /// Updates the transport counters, such as datagrams and connections.
-    pub fn update_counts(&self, change: impl FnOnce(&mut Counts)) {
+    pub fn update_counts(&self, change: impl FnOnce(&mut StatsdCounts)) {
         change(&mut self.state().counts);
     }
 
     /// Writes the current metrics.
     pub fn collect(&self, exposition: &mut Exposition) {
-        let mut page = Page::new(exposition);
+        let mut page = ExpositionWriter::new(exposition);
         let mut state = self.state();
         state.store.write(Instant::now(), &mut page);
         state.counts.write(state.mappings.len(), &mut page);
@@ -95,19 +95,19 @@ impl Statsd {
         page.gauge("statsd_metric_mapper_cache_length", help, &[], remembered);
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, AggregatorState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn count(&self, event: Event, now: Instant, state: &mut State) {
+    fn count(&self, event: StatsdEvent, now: Instant, state: &mut AggregatorState) {
         let times = event.times as f64;
         let (mapped, is_mapped) = match self.outcome(&event, state) {
-            Outcome::Dropped => {
+            MappingOutcome::Dropped => {
                 *state.counts.actions.entry("drop").or_default() += times;
                 return;
             }
-            Outcome::Mapped(mapped) => (mapped, true),
-            Outcome::Unmapped => (state.mappings.unmapped(&event.name), false),
+            MappingOutcome::Mapped(mapped) => (mapped, true),
+            MappingOutcome::Unmapped => (state.mappings.unmapped(&event.name), false),
         };
         // A line such as `#tag=value:1|c` also leaves an empty name.
         if mapped.name.is_empty() {
@@ -119,7 +119,7 @@ impl Statsd {
         } else {
             state.counts.unmapped += times
         }
-        if event.kind == Kind::Counter && event.value * mapped.scale < 0.0 {
+        if event.kind == EventKind::Counter && event.value * mapped.scale < 0.0 {
             *state
                 .counts
                 .errors
@@ -128,10 +128,14 @@ impl Statsd {
             return;
         }
         let (kind, metric) = match (event.kind, &mapped.shape) {
-            (Kind::Counter, _) => ("counter", "counter"),
-            (Kind::Gauge | Kind::Change, _) => ("gauge", "gauge"),
-            (Kind::Observer, mapping::Aggregation::Histogram(_)) => ("observer", "histogram"),
-            (Kind::Observer, mapping::Aggregation::Summary { .. }) => ("observer", "summary"),
+            (EventKind::Counter, _) => ("counter", "counter"),
+            (EventKind::Gauge | EventKind::Change, _) => ("gauge", "gauge"),
+            (EventKind::Observer, mapping::ObserverAggregation::Histogram(_)) => {
+                ("observer", "histogram")
+            }
+            (EventKind::Observer, mapping::ObserverAggregation::Summary { .. }) => {
+                ("observer", "summary")
+            }
         };
         match state.store.add(event, mapped, now) {
             Ok(is_new) => {
@@ -147,9 +151,9 @@ impl Statsd {
         }
     }
 
-    fn outcome(&self, event: &Event, state: &mut State) -> Outcome {
+    fn outcome(&self, event: &StatsdEvent, state: &mut AggregatorState) -> MappingOutcome {
         if state.mappings.len() == 0 {
-            return Outcome::Unmapped;
+            return MappingOutcome::Unmapped;
         }
         state.counts.lookups += 1.0;
         let key = (event.name.clone(), event.kind);
@@ -174,17 +178,17 @@ mod tests {
 
     use super::*;
 
-    fn statsd(file: &str) -> Statsd {
-        let tags = Tags {
+    fn statsd(file: &str) -> StatsdAggregator {
+        let tags = TagFormats {
             dogstatsd: true,
             influxdb: true,
             librato: true,
             signalfx: true,
         };
-        Statsd::new(tags, Mappings::parse(file).unwrap(), 2)
+        StatsdAggregator::new(tags, MetricMapper::parse(file).unwrap(), 2)
     }
 
-    fn render(statsd: &Statsd) -> String {
+    fn render(statsd: &StatsdAggregator) -> String {
         let mut page = Exposition::new();
         statsd.collect(&mut page);
         page.finish()
@@ -258,12 +262,12 @@ mod tests {
         let one = "mappings: [{match: 'a.*', name: a, observer_type: histogram, buckets: [1]}]";
         let statsd = statsd(one);
         statsd.ingest(b"a.b:1|h\nkept:1|c");
-        statsd.map(Mappings::parse(&one.replace("[1]", "[2]")).unwrap());
+        statsd.map(MetricMapper::parse(&one.replace("[1]", "[2]")).unwrap());
         statsd.ingest(b"a.b:1|h\nkept:1|c");
         let text = render(&statsd);
         assert_has_lines(&text, &["a_bucket{le=\"2\"} 1", "a_count 1", "kept 2"]);
         // Without an observer type, the metric becomes a summary.
-        statsd.map(Mappings::parse("mappings: [{match: 'a.*', name: a}]").unwrap());
+        statsd.map(MetricMapper::parse("mappings: [{match: 'a.*', name: a}]").unwrap());
         statsd.ingest(b"a.b:1|h\na.b:3|c");
         assert_has_lines(&render(&statsd), &["# TYPE a summary", "a_count 1"]);
     }

@@ -2,12 +2,12 @@
 
 /// The buffer of lines waiting to be relayed.
 #[derive(Debug)]
-pub struct Relay {
+pub struct RelayBuffer {
     waiting: Vec<u8>,
     max: usize,
 }
 
-impl Relay {
+impl RelayBuffer {
     /// Creates a buffer for datagrams of at most `max` bytes.
     pub fn new(max: usize) -> Self {
         let waiting = Vec::new();
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn lines_share_datagrams() {
-        let mut relay = Relay::new(10);
+        let mut relay = RelayBuffer::new(10);
         assert!(relay.add(b"a:1|c\n").is_empty());
         assert_eq!(relay.add(b"b:1|c\n0123456789"), [b"a:1|c\n"]);
         assert_eq!(relay.flush(), b"b:1|c\n");

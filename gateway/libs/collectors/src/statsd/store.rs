@@ -9,11 +9,11 @@ use protos::prometheus::MetricKind;
 use tokio::time::Instant;
 
 use super::{
-    line::{Event, Kind, sanitize_name},
-    mapping::{Aggregation, Mapped},
+    line::{EventKind, StatsdEvent, sanitize_name},
+    mapping::{MappedMetric, ObserverAggregation},
     quantiles::SlidingQuantiles,
 };
-use crate::page::{Page, number_label};
+use crate::page::{ExpositionWriter, number_label};
 
 /// Maximum number of series, so that a client that sends IDs as tags cannot exhaust memory.
 const SERIES_MAX: usize = 500_000;
@@ -25,7 +25,7 @@ type Labels = BTreeMap<String, String>;
 
 /// All metrics, by name.
 #[derive(Debug, Default)]
-pub(super) struct Store {
+pub(super) struct MetricStore {
     families: HashMap<String, StoredFamily>,
     series: usize,
     /// Incremented whenever the mappings are replaced.
@@ -76,7 +76,7 @@ pub(super) enum StoreError {
     Full,
 }
 
-impl Store {
+impl MetricStore {
     /// Allows existing metrics to change their type after the mappings were replaced.
     pub(super) fn next_generation(&mut self) {
         self.generation += 1;
@@ -85,8 +85,8 @@ impl Store {
     /// Applies an event. Returns whether its set of label names is new for the metric.
     pub(super) fn add(
         &mut self,
-        event: Event,
-        mapped: Mapped,
+        event: StatsdEvent,
+        mapped: MappedMetric,
         now: Instant,
     ) -> Result<bool, StoreError> {
         let name = sanitize_name(&mapped.name);
@@ -175,7 +175,7 @@ impl Store {
         });
     }
 
-    pub(super) fn write(&mut self, now: Instant, page: &mut Page) {
+    pub(super) fn write(&mut self, now: Instant, page: &mut ExpositionWriter) {
         self.forget(now);
         for (name, family) in &mut self.families {
             for (labels, series) in &mut family.series {
@@ -191,24 +191,26 @@ impl Store {
     }
 }
 
-fn kind_of(kind: Kind, shape: &Aggregation) -> MetricKind {
+fn kind_of(kind: EventKind, shape: &ObserverAggregation) -> MetricKind {
     match (kind, shape) {
-        (Kind::Counter, _) => MetricKind::Counter,
-        (Kind::Gauge | Kind::Change, _) => MetricKind::Gauge,
-        (Kind::Observer, Aggregation::Histogram(_)) => MetricKind::Histogram,
-        (Kind::Observer, Aggregation::Summary { .. }) => MetricKind::Summary,
+        (EventKind::Counter, _) => MetricKind::Counter,
+        (EventKind::Gauge | EventKind::Change, _) => MetricKind::Gauge,
+        (EventKind::Observer, ObserverAggregation::Histogram(_)) => MetricKind::Histogram,
+        (EventKind::Observer, ObserverAggregation::Summary { .. }) => MetricKind::Summary,
     }
 }
 
 impl SeriesValue {
-    fn new(kind: MetricKind, shape: &Aggregation, now: Instant) -> Self {
+    fn new(kind: MetricKind, shape: &ObserverAggregation, now: Instant) -> Self {
         match shape {
-            Aggregation::Histogram(bounds) if kind == MetricKind::Histogram => Self::Histogram {
-                counts: vec![0; bounds.len() + 1],
-                bounds: bounds.clone(),
-                sum: 0.0,
-            },
-            Aggregation::Summary {
+            ObserverAggregation::Histogram(bounds) if kind == MetricKind::Histogram => {
+                Self::Histogram {
+                    counts: vec![0; bounds.len() + 1],
+                    bounds: bounds.clone(),
+                    sum: 0.0,
+                }
+            }
+            ObserverAggregation::Summary {
                 quantiles,
                 age,
                 steps,
@@ -223,19 +225,21 @@ impl SeriesValue {
     }
 
     /// Whether the buckets or quantiles match `shape`.
-    fn fits(&self, shape: &Aggregation) -> bool {
+    fn fits(&self, shape: &ObserverAggregation) -> bool {
         match (self, shape) {
-            (Self::Histogram { bounds, .. }, Aggregation::Histogram(wanted)) => bounds == wanted,
-            (Self::Summary { targets, .. }, Aggregation::Summary { quantiles, .. }) => {
+            (Self::Histogram { bounds, .. }, ObserverAggregation::Histogram(wanted)) => {
+                bounds == wanted
+            }
+            (Self::Summary { targets, .. }, ObserverAggregation::Summary { quantiles, .. }) => {
                 targets == quantiles
             }
             _ => true,
         }
     }
 
-    fn add(&mut self, kind: Kind, value: f64, times: u64, now: Instant) {
+    fn add(&mut self, kind: EventKind, value: f64, times: u64, now: Instant) {
         match self {
-            Self::Number(number) if kind == Kind::Gauge => *number = value,
+            Self::Number(number) if kind == EventKind::Gauge => *number = value,
             Self::Number(number) => *number += value,
             Self::Histogram {
                 bounds,

@@ -1,9 +1,9 @@
 //! Collects statistics of bcache, the block layer cache.
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{Directory, number},
-    page::Page,
+    files::{SysfsDirectory, number},
+    page::ExpositionWriter,
 };
 
 /// Per cache set: the file, the metric name, whether it is a counter, and a divisor.
@@ -61,7 +61,10 @@ const WRITEBACK: [(&str, &str); 5] = [
 
 const HELP: &str = "A bcache statistic from sysfs.";
 
-pub(super) fn bcache(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn bcache(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     // As in `node_exporter`, having no caches is not a failure, which could trigger alerts on
     // failing collectors.
     for set in unix.options.paths.sys("fs/bcache").unwrap_or_default() {
@@ -91,7 +94,7 @@ pub(super) fn bcache(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-fn backing(page: &mut Page, of: (&str, &str), folder: &Directory, name: &str) {
+fn backing(page: &mut ExpositionWriter, of: (&str, &str), folder: &SysfsDirectory, name: &str) {
     let labels = [of, ("backing_device", name)];
     if let Some(dirty) = folder.text("dirty_data").as_deref().and_then(size) {
         page.gauge("node_bcache_dirty_data_bytes", HELP, &labels, dirty);
@@ -125,7 +128,12 @@ fn backing(page: &mut Page, of: (&str, &str), folder: &Directory, name: &str) {
     }
 }
 
-fn cache(unix: &Unix, page: &mut Page, of: (&str, &str), folder: &Directory) {
+fn cache(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+    of: (&str, &str),
+    folder: &SysfsDirectory,
+) {
     let labels = [of, ("cache_device", &*folder.name)];
     let value = |file: &str| folder.text(file).as_deref().and_then(size);
     if let Some(errors) = value("io_errors") {

@@ -2,10 +2,13 @@
 
 use std::fs;
 
-use super::{CollectError, Unix, bcache::size};
-use crate::{files::Directory, page::Page};
+use super::{CollectError, UnixCollector, bcache::size};
+use crate::{files::SysfsDirectory, page::ExpositionWriter};
 
-pub(super) fn bcachefs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn bcachefs(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let mut systems = unix.options.paths.sys("fs/bcachefs")?;
     // A symlink would duplicate a filesystem.
     systems.retain(|system| !system.path.is_symlink());
@@ -24,7 +27,7 @@ pub(super) fn bcachefs(unix: &Unix, page: &mut Page) -> Result<(), CollectError>
     Ok(())
 }
 
-fn write_filesystem(page: &mut Page, system: &Directory) {
+fn write_filesystem(page: &mut ExpositionWriter, system: &SysfsDirectory) {
     let uuid = ("uuid", &*system.name);
     let get = |file| system.text(file).unwrap_or_default();
     page.info(
@@ -79,8 +82,8 @@ fn pair(line: &str) -> Option<(&str, f64)> {
     Some((key.trim(), size(value.trim())?))
 }
 
-fn write_counters(page: &mut Page, system: &Directory) {
-    let counters = Directory::new(system.path.join("counters"));
+fn write_counters(page: &mut ExpositionWriter, system: &SysfsDirectory) {
+    let counters = SysfsDirectory::new(system.path.join("counters"));
     for file in fs::read_dir(&counters.path).into_iter().flatten().flatten() {
         let counter = file.file_name().to_string_lossy().into_owned();
         let text = counters.text(&counter).unwrap_or_default();
@@ -93,7 +96,7 @@ fn write_counters(page: &mut Page, system: &Directory) {
     }
 }
 
-fn write_device(page: &mut Page, labels: [(&str, &str); 2], device: &Directory) {
+fn write_device(page: &mut ExpositionWriter, labels: [(&str, &str); 2], device: &SysfsDirectory) {
     let [uuid, index] = labels;
     let get = |file| device.text(file).unwrap_or_default();
     let (label, state) = (get("label"), get("state"));

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{Directory, number},
-    page::Page,
+    files::{SysfsDirectory, number},
+    page::ExpositionWriter,
 };
 
 /// Ticks per second in `/proc/stat` (`USER_HZ`).
@@ -25,7 +25,7 @@ const GUESTS: [&str; 2] = ["user", "nice"];
 /// The last exposed seconds per mode, by CPU.
 pub(super) type CpuTimes = BTreeMap<u32, Vec<f64>>;
 
-pub(super) fn cpu(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn cpu(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     if unix.options.cpu_info {
         info(unix, page)?;
     }
@@ -36,7 +36,7 @@ pub(super) fn cpu(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-fn times(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+fn times(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let stat = unix.options.paths.proc("stat")?;
     let mut seen = unix
         .cpu
@@ -84,7 +84,7 @@ fn times(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-fn info(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+fn info(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("cpuinfo")?;
     let processors = text.split("\n\n").map(|block| {
         let lines = block.lines().filter_map(|line| line.split_once(':'));
@@ -145,7 +145,7 @@ fn info(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
 }
 
 /// Returns the CPUs' sysfs directories, sorted by number.
-fn processors(unix: &Unix) -> Vec<(u32, Directory)> {
+fn processors(unix: &UnixCollector) -> Vec<(u32, SysfsDirectory)> {
     let subdirectories = unix
         .options
         .paths
@@ -159,8 +159,8 @@ fn processors(unix: &Unix) -> Vec<(u32, Directory)> {
     found
 }
 
-fn isolated(unix: &Unix, page: &mut Page) {
-    let folder = Directory::new(unix.options.paths.sys.join("devices/system/cpu"));
+fn isolated(unix: &UnixCollector, page: &mut ExpositionWriter) {
+    let folder = SysfsDirectory::new(unix.options.paths.sys.join("devices/system/cpu"));
     for cpu in range(&folder.text("isolated").unwrap_or_default()) {
         let help = "Marks a CPU that is isolated from the scheduler.";
         page.info("node_cpu_isolated", help, &[("cpu", &cpu.to_string())]);
@@ -176,7 +176,7 @@ fn range(list: &str) -> Vec<u32> {
     parts.flatten().collect()
 }
 
-fn throttles(unix: &Unix, page: &mut Page) {
+fn throttles(unix: &UnixCollector, page: &mut ExpositionWriter) {
     let (mut packages, mut cores) = (BTreeMap::new(), BTreeMap::new());
     for (_, cpu) in processors(unix) {
         let Some(package) = cpu.text("topology/physical_package_id") else {
@@ -205,7 +205,7 @@ fn throttles(unix: &Unix, page: &mut Page) {
     }
 }
 
-fn online(unix: &Unix, page: &mut Page) {
+fn online(unix: &UnixCollector, page: &mut ExpositionWriter) {
     let processors = processors(unix);
     // On many machines the first CPU cannot go offline and has no such file.
     if processors
@@ -266,10 +266,13 @@ const FREQUENCIES: [(&str, &str, &str); 7] = [
     ),
 ];
 
-pub(super) fn frequencies(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn frequencies(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for (number, cpu) in processors(unix) {
         // Virtual machines have no `cpufreq`, which is not a failure.
-        let cpufreq = Directory::new(cpu.path.join("cpufreq"));
+        let cpufreq = SysfsDirectory::new(cpu.path.join("cpufreq"));
         if !cpufreq.path.is_dir() {
             continue;
         }
@@ -296,15 +299,18 @@ pub(super) fn frequencies(unix: &Unix, page: &mut Page) -> Result<(), CollectErr
     Ok(())
 }
 
-pub(super) fn vulnerabilities(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn vulnerabilities(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let folder = unix
         .options
         .paths
         .sys
         .join("devices/system/cpu/vulnerabilities");
     for entry in std::fs::read_dir(&folder)? {
-        let file = Directory::new(entry?.path());
-        let Some(text) = Directory::new(folder.clone()).text(&file.name) else {
+        let file = SysfsDirectory::new(entry?.path());
+        let Some(text) = SysfsDirectory::new(folder.clone()).text(&file.name) else {
             continue;
         };
         let (state, mitigation) = match text.split_once(": ") {

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 
 use protos::prometheus::MetricKind::{self, Counter, Gauge};
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{self, Directory, number},
-    page::Page,
+    files::{self, SysfsDirectory, number},
+    page::ExpositionWriter,
 };
 
 /// The kernel counts in 512-byte sectors regardless of the disk's sector size.
@@ -131,7 +131,10 @@ const ATA: [(&str, &str, &str); 3] = [
     ),
 ];
 
-pub(super) fn diskstats(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn diskstats(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let options = &unix.options;
     for line in options.paths.proc("diskstats")?.lines() {
         let mut fields = line.split_ascii_whitespace();
@@ -163,8 +166,8 @@ pub(super) fn diskstats(unix: &Unix, page: &mut Page) -> Result<(), CollectError
 }
 
 fn info(
-    unix: &Unix,
-    page: &mut Page,
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
     device: &str,
     [major, minor]: [&str; 2],
     known: &HashMap<&str, &str>,
@@ -173,7 +176,7 @@ fn info(
     // Prefer the serial number that is printed on the disk.
     let serials = ["SCSI_IDENT_SERIAL", "ID_SERIAL_SHORT", "ID_SERIAL"].map(get);
     let serial = serials.into_iter().find(|serial| !serial.is_empty());
-    let block = Directory::new(unix.options.paths.sys.join("block").join(device));
+    let block = SysfsDirectory::new(unix.options.paths.sys.join("block").join(device));
     let rotates = block
         .text("queue/rotational")
         .is_some_and(|text| text == "1");

@@ -1,7 +1,7 @@
 //! Collects statistics of DRBD devices, in the format of DRBD 8.4 and earlier.
 
-use super::{CollectError, Unix};
-use crate::{files::number, page::Page};
+use super::{CollectError, UnixCollector};
+use crate::{files::number, page::ExpositionWriter};
 
 /// The keys of `/proc/drbd`, their metrics, and their scale factors.
 const NUMBERS: [(&str, &str, f64); 12] = [
@@ -26,7 +26,7 @@ const STATES: [(&str, &str, &str); 2] = [
     ("ds", "node_drbd_disk_state_is_up_to_date", "UpToDate"),
 ];
 
-pub(super) fn drbd(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn drbd(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let text = unix
         .options
         .paths
@@ -46,7 +46,7 @@ pub(super) fn drbd(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-fn write_metrics(page: &mut Page, device: (&str, &str), key: &str, value: &str) {
+fn write_metrics(page: &mut ExpositionWriter, device: (&str, &str), key: &str, value: &str) {
     if key == "cs" {
         let help = "Whether the device is connected to its peer.";
         page.gauge(

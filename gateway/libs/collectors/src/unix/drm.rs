@@ -1,7 +1,7 @@
 //! Collects GPU statistics. Only the `amdgpu` driver exposes them in sysfs.
 
-use super::{CollectError, Unix};
-use crate::{files::Directory, page::Page};
+use super::{CollectError, UnixCollector};
+use crate::{files::SysfsDirectory, page::ExpositionWriter};
 
 /// A card's files and their metric names.
 const NUMBERS: [(&str, &str); 7] = [
@@ -14,14 +14,14 @@ const NUMBERS: [(&str, &str); 7] = [
     ("mem_info_vram_used", "memory_vram_used_bytes"),
 ];
 
-pub(super) fn drm(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn drm(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     // As in `node_exporter`, having no cards is not a failure.
     for card in unix.options.paths.sys("class/drm").unwrap_or_default() {
         // Skip connectors such as `card0-DP-1`.
         let is_card = card
             .strip_name_prefix("card")
             .is_some_and(|index| index.parse::<u32>().is_ok());
-        let device = Directory::new(card.path.join("device"));
+        let device = SysfsDirectory::new(card.path.join("device"));
         let get = |file| device.text(file).unwrap_or_default();
         if !is_card || !get("uevent").lines().any(|line| line == "DRIVER=amdgpu") {
             continue;

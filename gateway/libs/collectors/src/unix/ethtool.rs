@@ -8,13 +8,13 @@ use std::{collections::BTreeMap, io, sync::LazyLock};
 use regex::Regex;
 
 use super::{
-    CollectError, Filter, Unix, block_on,
+    CollectError, NameFilter, UnixCollector, block_on,
     netlink::{GenericFamily, NLA_F_NESTED, attribute, encode, records, string, unsigned, value},
     output,
 };
 use crate::{
     files::{count, number},
-    page::Page,
+    page::ExpositionWriter,
 };
 
 const MSG_LINKMODES_GET: u8 = 4;
@@ -59,7 +59,10 @@ const TOTALS: [&str; 7] = [
 static ILLEGAL: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("_*[^0-9A-Za-z_]+_*").expect("the pattern is valid"));
 
-pub(super) fn ethtool(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn ethtool(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let options = &unix.options;
     let mut devices = options
         .paths
@@ -106,7 +109,7 @@ fn run_ethtool(option: &str, device: &str) -> Result<Option<String>, CollectErro
         .then(|| String::from_utf8_lossy(&output.stdout).into_owned()))
 }
 
-fn write_modes(page: &mut Page, device: &str, message: &[u8]) {
+fn write_modes(page: &mut ExpositionWriter, device: &str, message: &[u8]) {
     let device = ("device", device);
     // The kernel lists the supported modes and flags the advertised ones.
     let bits = attribute(message, LINKMODES_OURS).and_then(|ours| attribute(ours, BITSET_BITS));
@@ -167,7 +170,7 @@ fn write_modes(page: &mut Page, device: &str, message: &[u8]) {
     );
 }
 
-fn write_driver(page: &mut Page, device: &str, text: &str) {
+fn write_driver(page: &mut ExpositionWriter, device: &str, text: &str) {
     let fields: BTreeMap<&str, &str> = text
         .lines()
         .filter_map(|line| line.split_once(": "))
@@ -181,7 +184,7 @@ fn write_driver(page: &mut Page, device: &str, text: &str) {
     );
 }
 
-fn write_statistics(page: &mut Page, device: &str, text: &str, filter: &Filter) {
+fn write_statistics(page: &mut ExpositionWriter, device: &str, text: &str, filter: &NameFilter) {
     // Names may contain colons, and leading spaces beyond `ethtool`'s indent of five.
     let lines = text
         .lines()
@@ -269,7 +272,7 @@ mod tests {
     fn sanitizes_statistic_names_and_drops_collisions() {
         let printed = "NIC statistics:\n     rx_bytes: 5\n     [0]: tx_ucast: 6\n       LRO pkts rx: 7\n     \
                        a.b: 1\n     a-b: 2\n     secret: 3\n     twice tx: 100\n     twice tx: 7\n";
-        let filter = Filter {
+        let filter = NameFilter {
             exclude: None,
             include: Regex::new("x|a_b").ok(),
         };

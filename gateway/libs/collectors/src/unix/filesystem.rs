@@ -4,14 +4,17 @@ use std::collections::HashSet;
 
 use rustix::fs::StatVfs;
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
     files::count,
-    mounts::{Mount, mounts},
-    page::{Labels, Page},
+    mounts::{MountInfo, mounts},
+    page::{ExpositionWriter, Labels},
 };
 
-pub(super) fn filesystem(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn filesystem(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let options = &unix.options;
     let mut seen = HashSet::new();
     let chosen = mounts(&options.paths)?
@@ -32,7 +35,7 @@ pub(super) fn filesystem(unix: &Unix, page: &mut Page) -> Result<(), CollectErro
     Ok(())
 }
 
-fn write_metrics(page: &mut Page, mount: &Mount, answer: Result<&StatVfs, &str>) {
+fn write_metrics(page: &mut ExpositionWriter, mount: &MountInfo, answer: Result<&StatVfs, &str>) {
     let labels = [
         ("device", &*mount.device),
         ("mountpoint", &*mount.point),

@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{Directory, number},
-    page::Page,
+    files::{SysfsDirectory, number},
+    page::ExpositionWriter,
 };
 
 /// Files of `class/dmi/id`, and their labels.
@@ -32,8 +32,8 @@ const DMI: [(&str, &str); 20] = [
     ("sys_vendor", "system_vendor"),
 ];
 
-pub(super) fn dmi(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
-    let folder = Directory::new(unix.options.paths.sys.join("class/dmi/id"));
+pub(super) fn dmi(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+    let folder = SysfsDirectory::new(unix.options.paths.sys.join("class/dmi/id"));
     // Only root can read the serial numbers.
     let found = DMI
         .iter()
@@ -54,7 +54,7 @@ pub(super) fn dmi(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-pub(super) fn edac(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn edac(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let controllers = unix
         .options
         .paths
@@ -107,7 +107,10 @@ pub(super) fn edac(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-pub(super) fn thermal_zones(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn thermal_zones(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for device in unix.options.paths.sys("class/thermal")? {
         let kind = device.text("type").unwrap_or_default();
         if let Some(zone) = device.strip_name_prefix("thermal_zone") {
@@ -144,7 +147,7 @@ pub(super) fn thermal_zones(unix: &Unix, page: &mut Page) -> Result<(), CollectE
     Ok(())
 }
 
-pub(super) fn rapl(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn rapl(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let mut used: HashMap<String, u32> = HashMap::new();
     for zone in unix.options.paths.sys("class/powercap")? {
         let Some(name) = zone.text("name") else {
@@ -254,7 +257,10 @@ const SUPPLY_INFO: [&str; 11] = [
     "scope",
 ];
 
-pub(super) fn power_supplies(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn power_supplies(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for supply in unix.options.paths.sys("class/power_supply")? {
         if !unix.options.power_supplies.matches(&supply.name) {
             continue;
@@ -295,7 +301,10 @@ const WATCHDOG: [(&str, &str); 7] = [
     ("access_cs0", "access_cs0"),
 ];
 
-pub(super) fn watchdogs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn watchdogs(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for watchdog in unix.options.paths.sys("class/watchdog")? {
         let of_watchdog = ("name", &*watchdog.name);
         for (file, name) in WATCHDOG {

@@ -7,10 +7,10 @@ use std::{
     path::Path,
 };
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{Directory, number},
-    page::Page,
+    files::{SysfsDirectory, number},
+    page::ExpositionWriter,
 };
 
 /// The sensor types that a file name can start with. Other files are ignored.
@@ -34,8 +34,8 @@ const KINDS: [&str; 14] = [
 /// The files of a sensor, by property.
 type Sensor = BTreeMap<String, String>;
 
-pub(super) fn hwmon(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
-    let chips: Vec<(String, String, Directory)> = unix
+pub(super) fn hwmon(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+    let chips: Vec<(String, String, SysfsDirectory)> = unix
         .options
         .paths
         .sys("class/hwmon")?
@@ -67,7 +67,7 @@ pub(super) fn hwmon(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
 }
 
 /// Identifies a chip by its device path, falling back to its own name.
-fn chip_id(chip: &Directory) -> Option<String> {
+fn chip_id(chip: &SysfsDirectory) -> Option<String> {
     if let Ok(device) = fs::canonicalize(chip.path.join("device")) {
         let part = |path: Option<&Path>| {
             let name = path.and_then(Path::file_name).unwrap_or_default();
@@ -79,7 +79,7 @@ fn chip_id(chip: &Directory) -> Option<String> {
             (bus, name) => return Some(format!("{bus}_{name}")),
         }
     }
-    let real = fs::canonicalize(&chip.path).ok().map(Directory::new);
+    let real = fs::canonicalize(&chip.path).ok().map(SysfsDirectory::new);
     let names = [chip.text("name"), real.map(|folder| folder.name)];
     let mut names = names.into_iter().flatten().map(|name| sanitize(&name));
     names.find(|name| !name.is_empty())
@@ -96,7 +96,7 @@ fn sanitize(name: &str) -> String {
     letters.collect::<String>().trim_matches('_').to_owned()
 }
 
-fn write_chip(page: &mut Page, chip: &str, folder: &Directory) {
+fn write_chip(page: &mut ExpositionWriter, chip: &str, folder: &SysfsDirectory) {
     let mut sensors = BTreeMap::new();
     read(&folder.path, &mut sensors);
     read(&folder.path.join("device"), &mut sensors);
@@ -118,7 +118,7 @@ fn read(folder: &Path, sensors: &mut BTreeMap<(&'static str, u32), Sensor>) {
     let Ok(entries) = fs::read_dir(folder) else {
         return;
     };
-    let folder = Directory::new(folder.to_owned());
+    let folder = SysfsDirectory::new(folder.to_owned());
     for entry in entries.flatten() {
         let file = entry.file_name().to_string_lossy().into_owned();
         if let Some((kind, id, property)) = parts(&file)
@@ -162,7 +162,7 @@ fn parts(file: &str) -> Option<(&'static str, u32, &str)> {
     Some((kind, id.parse().ok()?, property))
 }
 
-fn write_sensor(page: &mut Page, chip: &str, kind: &str, id: &str, sensor: &Sensor) {
+fn write_sensor(page: &mut ExpositionWriter, chip: &str, kind: &str, id: &str, sensor: &Sensor) {
     let labels = [("chip", chip), ("sensor", id)];
     let label = sensor.get("label");
     if let Some(label) = label {

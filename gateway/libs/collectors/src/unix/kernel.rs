@@ -5,13 +5,16 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{self, Directory, count, number},
-    page::Page,
+    files::{self, SysfsDirectory, count, number},
+    page::ExpositionWriter,
 };
 
-pub(super) fn loadavg(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn loadavg(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("loadavg")?;
     for (name, load) in ["node_load1", "node_load5", "node_load15"]
         .iter()
@@ -23,7 +26,7 @@ pub(super) fn loadavg(unix: &Unix, page: &mut Page) -> Result<(), CollectError> 
     Ok(())
 }
 
-pub(super) fn stat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn stat(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("stat")?.lines() {
         let mut fields = line.split_ascii_whitespace();
         let name = fields.next().unwrap_or_default();
@@ -73,7 +76,10 @@ pub(super) fn stat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-pub(super) fn entropy(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn entropy(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for (file, name, help) in [
         (
             "entropy_avail",
@@ -97,7 +103,10 @@ pub(super) fn entropy(unix: &Unix, page: &mut Page) -> Result<(), CollectError> 
     Ok(())
 }
 
-pub(super) fn filefd(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn filefd(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("sys/fs/file-nr")?;
     let fields: Vec<f64> = text.split_ascii_whitespace().filter_map(number).collect();
     let &[allocated, _, maximum] = fields.as_slice() else {
@@ -120,7 +129,10 @@ pub(super) fn filefd(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-pub(super) fn hung_tasks(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn hung_tasks(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let text = unix
         .options
         .paths
@@ -132,7 +144,10 @@ pub(super) fn hung_tasks(unix: &Unix, page: &mut Page) -> Result<(), CollectErro
     Ok(())
 }
 
-pub(super) fn schedstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn schedstat(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("schedstat")?.lines() {
         let mut fields = line.split_ascii_whitespace();
         let Some(cpu) = fields.next().and_then(|name| name.strip_prefix("cpu")) else {
@@ -163,8 +178,11 @@ pub(super) fn schedstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError
     Ok(())
 }
 
-pub(super) fn selinux(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
-    let folder = Directory::new(unix.options.paths.sys.join("fs/selinux"));
+pub(super) fn selinux(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
+    let folder = SysfsDirectory::new(unix.options.paths.sys.join("fs/selinux"));
     let enforces = folder.number("enforce");
     let enabled = f64::from(u8::from(enforces.is_some()));
     page.gauge(
@@ -201,7 +219,7 @@ pub(super) fn selinux(unix: &Unix, page: &mut Page) -> Result<(), CollectError> 
     Ok(())
 }
 
-pub(super) fn time(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn time(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
@@ -256,7 +274,7 @@ pub(super) fn time(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-pub(super) fn uname(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn uname(_: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let uname = rustix::system::uname();
     let text = |value: &std::ffi::CStr| value.to_string_lossy().into_owned();
     let parts = [
@@ -292,7 +310,7 @@ const RELEASE: [(&str, &str); 12] = [
     ("version_id", "VERSION_ID"),
 ];
 
-pub(super) fn os(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn os(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let root = &unix.options.paths.root;
     let text = files::text(&root.join("etc/os-release"))
         .or_else(|_| files::text(&root.join("usr/lib/os-release")))?;
@@ -336,7 +354,10 @@ pub(super) fn os(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-pub(super) fn interrupts(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn interrupts(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     table(
         unix,
         "interrupts",
@@ -371,7 +392,10 @@ pub(super) fn interrupts(unix: &Unix, page: &mut Page) -> Result<(), CollectErro
     )
 }
 
-pub(super) fn softirqs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn softirqs(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     table(
         unix,
         "softirqs",
@@ -390,10 +414,10 @@ pub(super) fn softirqs(unix: &Unix, page: &mut Page) -> Result<(), CollectError>
 
 /// Calls `show` for each cell of a table that has one column per CPU.
 fn table(
-    unix: &Unix,
+    unix: &UnixCollector,
     file: &str,
-    mut write_metrics: impl FnMut(&mut Page, &str, &str, f64, &str),
-    page: &mut Page,
+    mut write_metrics: impl FnMut(&mut ExpositionWriter, &str, &str, f64, &str),
+    page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     let text = unix.options.paths.proc(file)?;
     let mut lines = text.lines();
@@ -420,7 +444,10 @@ fn table(
     Ok(())
 }
 
-pub(super) fn cgroups(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn cgroups(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("cgroups")?.lines() {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         let &[name, _, groups, enabled] = fields.as_slice() else {
@@ -445,7 +472,10 @@ pub(super) fn cgroups(unix: &Unix, page: &mut Page) -> Result<(), CollectError> 
     Ok(())
 }
 
-pub(super) fn sysctl(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn sysctl(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     // Either "kernel.threads-max", or "fs.file-nr:total,current,max" to name multiple values.
     let read = |name: &str| {
         unix.options

@@ -2,13 +2,16 @@
 
 use std::fs;
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
     files::{count, text},
-    page::Page,
+    page::ExpositionWriter,
 };
 
-pub(super) fn lnstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn lnstat(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     // Only the root network namespace has all of these files, so finding none is not a failure.
     let files = fs::read_dir(unix.options.paths.proc.join("net/stat"));
     for file in files.into_iter().flatten().flatten() {

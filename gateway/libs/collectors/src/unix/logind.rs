@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use zbus::OwnedObjectPath;
 
-use super::{CollectError, Unix, block_on, dbus::BusClient};
-use crate::{files::count, page::Page};
+use super::{CollectError, UnixCollector, block_on, dbus::BusClient};
+use crate::{files::count, page::ExpositionWriter};
 
 const SERVICE: &str = "org.freedesktop.login1";
 const MANAGER_PATH: &str = "/org/freedesktop/login1";
@@ -29,7 +29,7 @@ type Sessions = BTreeMap<(bool, &'static str, &'static str), u64>;
 /// An entry of `ListSessions`: ID, user ID, user name, seat and object path.
 type ListedSession = (String, u32, String, String, OwnedObjectPath);
 
-pub(super) fn logind(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn logind(_: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let seats = block_on(async { count_sessions(&BusClient::system(SERVICE).await?).await })?;
     write_sessions(page, &seats);
     Ok(())
@@ -68,7 +68,7 @@ fn or_other(known: &[&'static str], value: &str) -> &'static str {
         .unwrap_or("other")
 }
 
-fn write_sessions(page: &mut Page, seats: &BTreeMap<String, Sessions>) {
+fn write_sessions(page: &mut ExpositionWriter, seats: &BTreeMap<String, Sessions>) {
     for (seat, sessions) in seats {
         for (is_remote, remote) in [(true, "true"), (false, "false")] {
             for (kind, class) in TYPES

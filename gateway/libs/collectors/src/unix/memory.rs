@@ -1,12 +1,15 @@
 //! Collects memory usage and pressure metrics.
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{Directory, number, subdirectories},
-    page::Page,
+    files::{SysfsDirectory, number, subdirectories},
+    page::ExpositionWriter,
 };
 
-pub(super) fn meminfo(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn meminfo(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("meminfo")?.lines() {
         if let Some((name, value)) = field(line) {
             let name = format!("node_memory_{name}");
@@ -29,7 +32,7 @@ fn field(line: &str) -> Option<(String, f64)> {
     Some((name, amount))
 }
 
-pub(super) fn numa(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn numa(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     for node in unix.options.paths.sys("devices/system/node")? {
         let Some(number_of) = node
             .strip_name_prefix("node")
@@ -64,7 +67,10 @@ pub(super) fn numa(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-pub(super) fn vmstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn vmstat(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("vmstat")?.lines() {
         if let Some((name, value)) = line.split_once(' ')
             && unix.options.vmstat_fields.matches(name)
@@ -117,7 +123,10 @@ const PRESSURES: [(&str, &str, &str, &str); 6] = [
     ),
 ];
 
-pub(super) fn pressure(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn pressure(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let mut found = false;
     for (file, kind, name, help) in PRESSURES {
         // Unreadable if the kernel was booted without PSI.
@@ -140,7 +149,10 @@ pub(super) fn pressure(unix: &Unix, page: &mut Page) -> Result<(), CollectError>
     }
 }
 
-pub(super) fn buddyinfo(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn buddyinfo(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("buddyinfo")?.lines() {
         // "Node 0, zone   Normal   4381 1093 185"
         let Some((node, rest)) = line
@@ -180,10 +192,10 @@ const KSM: [(&str, &str, bool); 10] = [
     ("sleep_millisecs", "node_ksmd_sleep_seconds", false),
 ];
 
-pub(super) fn ksmd(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn ksmd(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let path = unix.options.paths.sys.join("kernel/mm/ksm");
     subdirectories(&path)?;
-    let ksm = Directory::new(path);
+    let ksm = SysfsDirectory::new(path);
     for (file, name, is_counter) in KSM {
         let Some(value) = ksm.number(file) else {
             continue;

@@ -67,19 +67,19 @@ use tokio::{
 
 pub use self::ntp::NtpOptions;
 pub use self::perf::PerfOptions;
-pub use self::supervisord::{Supervisor, SupervisorError};
-pub use crate::files::Paths;
-use crate::{dial::LIMIT, mounts::Mounts, page::Page};
+pub use self::supervisord::{SupervisorClient, SupervisorError};
+pub use crate::files::HostPaths;
+use crate::{dial::LIMIT, mounts::PendingMounts, page::ExpositionWriter};
 
 /// Options of the host collectors. A filter without patterns matches everything.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+pub struct UnixOptions {
     /// Where the host's filesystems are mounted.
-    pub paths: Paths,
+    pub paths: HostPaths,
     /// The enabled collectors.
     pub collectors: BTreeSet<&'static str>,
     /// Selects the devices of `arp`.
-    pub arp: Filter,
+    pub arp: NameFilter,
     /// Whether `bcache` reads the expensive priority statistics.
     pub bcache_priority_stats: bool,
     /// Whether `cpu` exposes guest time.
@@ -91,47 +91,47 @@ pub struct Options {
     /// Selects the bugs that `cpu` exposes.
     pub cpu_bugs: Option<Regex>,
     /// Selects the devices of `diskstats`.
-    pub disks: Filter,
+    pub disks: NameFilter,
     /// Selects the devices of `ethtool`.
-    pub ethtool_devices: Filter,
+    pub ethtool_devices: NameFilter,
     /// Selects the statistics of `ethtool`.
-    pub ethtool_metrics: Filter,
+    pub ethtool_metrics: NameFilter,
     /// Selects the filesystem types of `filesystem`.
-    pub filesystem_types: Filter,
+    pub filesystem_types: NameFilter,
     /// Selects the mount points of `filesystem`.
-    pub mount_points: Filter,
+    pub mount_points: NameFilter,
     /// How long a mount may take to respond before it is marked as stuck.
     pub mount_timeout: Duration,
     /// Selects the chips of `hwmon`.
-    pub chips: Filter,
+    pub chips: NameFilter,
     /// The backend labels of `ipvs`.
     pub ipvs_labels: Vec<String>,
     /// Selects the devices of `netclass`.
-    pub netclass: Filter,
+    pub netclass: NameFilter,
     /// Whether `netclass` omits negative speeds.
     pub netclass_ignore_invalid_speed: bool,
     /// Selects the devices of `netdev`.
-    pub netdev: Filter,
+    pub netdev: NameFilter,
     /// Whether `netdev` exposes IP addresses.
     pub netdev_address_info: bool,
     /// Selects the fields of `netstat`.
-    pub netstat_fields: Filter,
+    pub netstat_fields: NameFilter,
     /// The server and the limits of `ntp`.
     pub ntp: NtpOptions,
     /// The events that `perf` counts.
     pub perf: PerfOptions,
     /// Selects the power supplies of `powersupplyclass`.
-    pub power_supplies: Filter,
+    pub power_supplies: NameFilter,
     /// The service directory of `runit`.
     pub runit_directory: PathBuf,
     /// The server that `supervisord` queries.
-    pub supervisor: Option<Supervisor>,
+    pub supervisor: Option<SupervisorClient>,
     /// The numeric parameters of `sysctl`.
     pub sysctl: Vec<String>,
     /// The string parameters of `sysctl`.
     pub sysctl_info: Vec<String>,
     /// Selects the units of `systemd`.
-    pub units: Filter,
+    pub units: NameFilter,
     /// Whether `systemd` exposes service restart counts.
     pub unit_restarts: bool,
     /// Whether `systemd` exposes unit start times.
@@ -139,23 +139,23 @@ pub struct Options {
     /// Whether `systemd` exposes task counts.
     pub unit_tasks: bool,
     /// Selects the devices of `tapestats`.
-    pub tapes: Filter,
+    pub tapes: NameFilter,
     /// The directories of `textfile`, as glob patterns.
     pub textfile_directories: Vec<String>,
     /// Selects the fields of `vmstat`.
-    pub vmstat_fields: Filter,
+    pub vmstat_fields: NameFilter,
 }
 
 /// Selects names by regular expression.
 #[derive(Clone, Debug, Default)]
-pub struct Filter {
+pub struct NameFilter {
     /// Names that match are rejected.
     pub exclude: Option<Regex>,
     /// If set, only names that match are accepted.
     pub include: Option<Regex>,
 }
 
-impl Filter {
+impl NameFilter {
     fn matches(&self, name: &str) -> bool {
         let is = |pattern: &Regex| pattern.is_match(name);
         !self.exclude.as_ref().is_some_and(is) && self.include.as_ref().is_none_or(is)
@@ -214,32 +214,32 @@ async fn with_timeout<T>(
     timeout(LIMIT, answer).await.map_err(late)?
 }
 
-type Collect = fn(&Unix, &mut Page) -> Result<(), CollectError>;
+type Collect = fn(&UnixCollector, &mut ExpositionWriter) -> Result<(), CollectError>;
 
 /// An entry of the collector table.
-struct Collector {
+struct CollectorEntry {
     name: &'static str,
     is_default: bool,
     collect: Collect,
 }
 
-const fn on(name: &'static str, collect: Collect) -> Collector {
-    Collector {
+const fn on(name: &'static str, collect: Collect) -> CollectorEntry {
+    CollectorEntry {
         name,
         is_default: true,
         collect,
     }
 }
 
-const fn off(name: &'static str, collect: Collect) -> Collector {
-    Collector {
+const fn off(name: &'static str, collect: Collect) -> CollectorEntry {
+    CollectorEntry {
         name,
         is_default: false,
         collect,
     }
 }
 
-const COLLECTORS: &[Collector] = &[
+const COLLECTORS: &[CollectorEntry] = &[
     on("arp", network::arp),
     on("bcache", bcache::bcache),
     on("bcachefs", bcachefs::bcachefs),
@@ -334,23 +334,23 @@ pub fn default_collectors() -> impl Iterator<Item = &'static str> {
 
 /// Collects host metrics.
 #[derive(Debug, Default)]
-pub struct Unix {
-    options: Options,
+pub struct UnixCollector {
+    options: UnixOptions,
     /// The last CPU times, which keep counters monotonic when the kernel's go backwards.
     cpu: Mutex<cpu::CpuTimes>,
     /// How often the kernel has reported an impossible clock offset.
     clock_overflows: AtomicU64,
     /// The end of the day of the last leap second announced to `ntp`, in Unix seconds.
     leap_midnight: Mutex<f64>,
-    mounts: Mounts,
-    perf: Mutex<perf::Counters>,
+    mounts: PendingMounts,
+    perf: Mutex<perf::PerfCounters>,
     /// The last logged error of each collector, so that repeats are not logged.
     said: Mutex<BTreeMap<&'static str, String>>,
 }
 
-impl Unix {
+impl UnixCollector {
     /// Creates the collector.
-    pub fn new(options: Options) -> Self {
+    pub fn new(options: UnixOptions) -> Self {
         Self {
             options,
             ..Self::default()
@@ -360,7 +360,7 @@ impl Unix {
     /// Writes the current metrics. Blocks on the kernel and on servers, so call it from one of the
     /// runtime's blocking threads.
     pub fn collect(&self, exposition: &mut Exposition) {
-        let mut page = Page::new(exposition);
+        let mut page = ExpositionWriter::new(exposition);
         let chosen = &self.options.collectors;
         for collector in COLLECTORS
             .iter()
@@ -414,10 +414,10 @@ mod tests {
     fn table_is_sorted_and_defaults_collect_this_host() {
         let names: Vec<&str> = collectors().collect();
         assert!(names.is_sorted(), "{names:?}");
-        let unix = Unix::new(Options {
+        let unix = UnixCollector::new(UnixOptions {
             collectors: default_collectors().collect(),
             mount_timeout: Duration::from_secs(5),
-            ..Options::default()
+            ..UnixOptions::default()
         });
         let mut page = Exposition::new();
         unix.collect(&mut page);

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
     files::count,
-    page::{Labels, Page},
+    page::{ExpositionWriter, Labels},
 };
 
 /// The fields of the line `bytes:`.
@@ -83,7 +83,10 @@ const TRANSPORT: [(&str, usize, Merge); 10] = [
 /// Counters wrap here, so that an `f64` still represents every increment.
 const EXACT: u64 = 1 << 53;
 
-pub(super) fn mountstats(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn mountstats(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let read = |file| unix.options.paths.proc(file).map_err(CollectError::failed);
     let (statistics, mounts) = (read("self/mountstats")?, read("self/mountinfo")?);
     let addresses: BTreeMap<_, _> = mounts.lines().filter_map(server_address).collect();
@@ -153,7 +156,7 @@ fn transport(line: &str) -> Option<(&str, Vec<u64>)> {
 }
 
 /// With `nconnect` a mount has several transports, which are combined.
-fn write_transports(page: &mut Page, labels: Labels, transports: &[(&str, Vec<u64>)]) {
+fn write_transports(page: &mut ExpositionWriter, labels: Labels, transports: &[(&str, Vec<u64>)]) {
     for (part, place, merge) in TRANSPORT {
         let values = transports
             .iter()
@@ -169,7 +172,7 @@ fn write_transports(page: &mut Page, labels: Labels, transports: &[(&str, Vec<u6
     }
 }
 
-fn write_mount(page: &mut Page, labels: Labels, body: &str) {
+fn write_mount(page: &mut ExpositionWriter, labels: Labels, body: &str) {
     let (general, operations) = body.split_once("per-op statistics").unwrap_or((body, ""));
     for (key, values) in general
         .lines()

@@ -1,17 +1,20 @@
 //! Collects the state of device mapper multipath devices and their paths.
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{Directory, count},
-    page::Page,
+    files::{SysfsDirectory, count},
+    page::ExpositionWriter,
 };
 
 /// The kernel reports sizes in 512-byte sectors regardless of the disk's sector size.
 const SECTOR_BYTES: f64 = 512.0;
 
-pub(super) fn multipath(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn multipath(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for disk in unix.options.paths.sys("block")? {
-        let mapper = Directory::new(disk.path.join("dm"));
+        let mapper = SysfsDirectory::new(disk.path.join("dm"));
         let uuid = mapper.text("uuid").unwrap_or_default();
         if uuid.starts_with("mpath-") {
             write_metrics(page, &disk, &mapper, &uuid);
@@ -20,7 +23,12 @@ pub(super) fn multipath(unix: &Unix, page: &mut Page) -> Result<(), CollectError
     Ok(())
 }
 
-fn write_metrics(page: &mut Page, disk: &Directory, mapper: &Directory, uuid: &str) {
+fn write_metrics(
+    page: &mut ExpositionWriter,
+    disk: &SysfsDirectory,
+    mapper: &SysfsDirectory,
+    uuid: &str,
+) {
     let name = mapper.text("name").unwrap_or_default();
     let labels = [("device", &*name), ("sysfs_name", &*disk.name)];
     let info = [labels[0], labels[1], ("uuid", uuid)];
@@ -62,7 +70,7 @@ mod tests {
     use protos::prometheus::exposition::Exposition;
 
     use super::*;
-    use crate::unix::{Options, Paths};
+    use crate::unix::{HostPaths, UnixOptions};
 
     #[test]
     fn counts_paths_by_state() {
@@ -80,15 +88,15 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, format!("{text}\n")).unwrap();
         }
-        let unix = Unix::new(Options {
-            paths: Paths {
+        let unix = UnixCollector::new(UnixOptions {
+            paths: HostPaths {
                 sys: folder.path().to_owned(),
-                ..Paths::default()
+                ..HostPaths::default()
             },
-            ..Options::default()
+            ..UnixOptions::default()
         });
         let mut exposition = Exposition::new();
-        multipath(&unix, &mut Page::new(&mut exposition)).unwrap();
+        multipath(&unix, &mut ExpositionWriter::new(&mut exposition)).unwrap();
         let text = exposition.finish();
         let labels = "{device=\"mpatha\",sysfs_name=\"dm-5\"}";
         for line in [

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 
 use nix::{ifaddrs::getifaddrs, sys::socket::SockaddrStorage};
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{Directory, number},
-    page::Page,
+    files::{SysfsDirectory, number},
+    page::ExpositionWriter,
 };
 
 /// The fields of a `/proc/net/dev` line, in order. Some are sums of counters that netlink reports
@@ -31,7 +31,10 @@ const FIELDS: [&str; 16] = [
     "transmit_compressed",
 ];
 
-pub(super) fn netdev(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn netdev(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("net/dev")?.lines() {
         let Some((device, values)) = line.rsplit_once(':') else {
             continue;
@@ -49,7 +52,7 @@ pub(super) fn netdev(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
             write_metrics(field, number(value).unwrap_or_default());
         }
         let class = unix.options.paths.sys.join("class/net").join(device);
-        if let Some(value) = Directory::new(class).number("statistics/rx_nohandler") {
+        if let Some(value) = SysfsDirectory::new(class).number("statistics/rx_nohandler") {
             write_metrics("receive_nohandler", value);
         }
     }
@@ -60,7 +63,7 @@ pub(super) fn netdev(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
 }
 
 /// As in node_exporter, the device filter does not apply to addresses.
-fn write_addresses(page: &mut Page) -> Result<(), CollectError> {
+fn write_addresses(page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let ip = |address: Option<SockaddrStorage>| {
         let address = address?;
         let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
@@ -128,7 +131,10 @@ const PROPERTIES: [(&str, &str); 16] = [
 /// `IFF_UP`: the device is administratively up.
 const IS_UP: u64 = 1;
 
-pub(super) fn netclass(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn netclass(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for device in unix.options.paths.sys("class/net")? {
         let name = &*device.name;
         if !unix.options.netclass.matches(name) {
@@ -189,7 +195,7 @@ pub(super) fn netclass(unix: &Unix, page: &mut Page) -> Result<(), CollectError>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::{Options, testing::collect_with};
+    use crate::unix::{UnixOptions, testing::collect_with};
 
     #[test]
     fn address_info_is_opt_in() {
@@ -197,9 +203,9 @@ mod tests {
         for netdev_address_info in [false, true] {
             let text = collect_with(
                 netdev,
-                Options {
+                UnixOptions {
                     netdev_address_info,
-                    ..Options::default()
+                    ..UnixOptions::default()
                 },
             );
             assert_eq!(text.contains(loopback), netdev_address_info, "{text}");

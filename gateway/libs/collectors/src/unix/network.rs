@@ -5,13 +5,13 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{Directory, count, number, page_size},
-    page::Page,
+    files::{SysfsDirectory, count, number, page_size},
+    page::ExpositionWriter,
 };
 
-pub(super) fn arp(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn arp(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("net/arp")?;
     let mut entries: BTreeMap<&str, f64> = BTreeMap::new();
     let devices = text.lines().skip(1);
@@ -26,11 +26,14 @@ pub(super) fn arp(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-pub(super) fn bonding(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
-    let class = Directory::new(unix.options.paths.sys.join("class/net"));
+pub(super) fn bonding(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
+    let class = SysfsDirectory::new(unix.options.paths.sys.join("class/net"));
     let masters = class.text("bonding_masters").ok_or(CollectError::NoData)?;
     for master in masters.split_ascii_whitespace() {
-        let folder = Directory::new(class.path.join(master));
+        let folder = SysfsDirectory::new(class.path.join(master));
         let slaves = folder.text("bonding/slaves").unwrap_or_default();
         let is_up = |slave: &&str| {
             // Older kernels use a different prefix.
@@ -66,7 +69,10 @@ const CONNTRACK: [&str; 8] = [
     "search_restart",
 ];
 
-pub(super) fn conntrack(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn conntrack(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for (file, name, help) in [
         (
             "count",
@@ -104,7 +110,10 @@ pub(super) fn conntrack(unix: &Unix, page: &mut Page) -> Result<(), CollectError
     Ok(())
 }
 
-pub(super) fn netstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn netstat(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let mut write_metrics = |protocol: &str, field: &str, value: &str| {
         let field = format!("{protocol}_{field}");
         if unix.options.netstat_fields.matches(&field)
@@ -142,7 +151,10 @@ pub(super) fn netstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> 
     Ok(())
 }
 
-pub(super) fn sockstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn sockstat(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let page_size = page_size();
     for file in ["net/sockstat", "net/sockstat6"] {
         // Each file is missing if its protocol is disabled.
@@ -212,7 +224,10 @@ const SOFTNET: [(usize, &str, &str); 6] = [
     ),
 ];
 
-pub(super) fn softnet(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn softnet(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("net/softnet_stat")?;
     for (index, line) in text.lines().enumerate() {
         let hexadecimal = |text| u64::from_str_radix(text, 16).unwrap_or_default();
@@ -247,7 +262,10 @@ fn sockets(text: &str) -> impl Iterator<Item = (u64, u64, u64)> {
     })
 }
 
-pub(super) fn udp_queues(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn udp_queues(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let mut found = false;
     for (file, ip) in [("net/udp", "v4"), ("net/udp6", "v6")] {
         let Ok(text) = unix.options.paths.proc(file) else {
@@ -292,7 +310,10 @@ const STATES: [&str; 12] = [
     "new_syn_recv",
 ];
 
-pub(super) fn tcpstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn tcpstat(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
     let text = unix.options.paths.proc("net/tcp")?;
     let of_v6 = unix.options.paths.proc("net/tcp6").unwrap_or_default();
@@ -327,7 +348,7 @@ const IPVS: [(&str, &str); 5] = [
     ("outgoing_bytes_total", "Number of bytes sent."),
 ];
 
-pub(super) fn ipvs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn ipvs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("net/ip_vs_stats")?;
     let values = text
         .lines()

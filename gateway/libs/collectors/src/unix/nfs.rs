@@ -1,7 +1,7 @@
 //! Collects NFS client and server statistics.
 
-use super::{CollectError, Unix};
-use crate::{files::number, page::Page};
+use super::{CollectError, UnixCollector};
+use crate::{files::number, page::ExpositionWriter};
 
 /// NFSv2 procedures in the kernel's order, spelled as in `node_exporter`.
 const V2: &[&str] = &[
@@ -150,7 +150,10 @@ fn lines(text: &str) -> impl Iterator<Item = (&str, Vec<f64>)> {
     })
 }
 
-pub(super) fn client(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn client(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for (line, values) in lines(&unix.options.paths.proc("net/rpc/nfs")?) {
         let mut requests = |version: &str, names: &[&str]| {
             // Procedures that the kernel does not know yet count as zero.
@@ -209,7 +212,10 @@ pub(super) fn client(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-pub(super) fn server(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn server(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for (line, values) in lines(&unix.options.paths.proc("net/rpc/nfsd")?) {
         let mut requests = |version: &str, names: &[&str], values: &[f64]| {
             let values = values.iter().copied().chain(std::iter::repeat(0.0));

@@ -9,8 +9,8 @@ use std::{
 
 use rustix::net::sockopt::set_ipv6_unicast_hops;
 
-use super::{CollectError, Unix};
-use crate::page::Page;
+use super::{CollectError, UnixCollector};
+use crate::page::ExpositionWriter;
 
 const PORT: u16 = 123;
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ struct NtpExchange {
     received: u64,
 }
 
-pub(super) fn ntp(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn ntp(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let options = &unix.options.ntp;
     let exchange = send_request(options).map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => CollectError::at(&options.server, &"timed out after 1s"),
@@ -147,7 +147,7 @@ impl NtpExchange {
 }
 
 fn write_metrics(
-    page: &mut Page,
+    page: &mut ExpositionWriter,
     options: &NtpOptions,
     exchange: &NtpExchange,
     leap_midnight: &mut f64,

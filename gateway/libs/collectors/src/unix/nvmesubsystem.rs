@@ -1,9 +1,9 @@
 //! Collects the state of NVMe subsystems and their controllers.
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{Directory, count},
-    page::Page,
+    files::{SysfsDirectory, count},
+    page::ExpositionWriter,
 };
 
 const STATES: [&str; 7] = [
@@ -16,7 +16,10 @@ const STATES: [&str; 7] = [
     "unknown",
 ];
 
-pub(super) fn nvmesubsystem(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn nvmesubsystem(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let subsystems = unix.options.paths.sys("class/nvme-subsystem");
     for subsystem in subsystems.map_err(|error| CollectError::at("class/nvme-subsystem", &error))? {
         write_metrics(page, &subsystem);
@@ -24,7 +27,7 @@ pub(super) fn nvmesubsystem(unix: &Unix, page: &mut Page) -> Result<(), CollectE
     Ok(())
 }
 
-fn write_metrics(page: &mut Page, subsystem: &Directory) {
+fn write_metrics(page: &mut ExpositionWriter, subsystem: &SysfsDirectory) {
     let name = ("subsystem", &*subsystem.name);
     let get = |file| subsystem.text(file).unwrap_or_default();
     let info = [
@@ -75,9 +78,9 @@ fn write_metrics(page: &mut Page, subsystem: &Directory) {
 
 /// Returns the controller's state.
 fn write_controller(
-    page: &mut Page,
+    page: &mut ExpositionWriter,
     subsystem: (&str, &str),
-    controller: &Directory,
+    controller: &SysfsDirectory,
 ) -> &'static str {
     let told = controller.text("state").unwrap_or_default();
     let told = told.trim_end_matches(" (no IO)");

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{Directory, number},
-    page::Page,
+    files::{SysfsDirectory, number},
+    page::ExpositionWriter,
 };
 
 const ADDRESS: [&str; 4] = ["segment", "bus", "device", "function"];
@@ -51,7 +51,10 @@ const NUMBERS: [(&str, &str, f64, f64); 9] = [
 
 const POWER_STATES: [&str; 7] = ["D0", "D1", "D2", "D3hot", "D3cold", "unknown", "error"];
 
-pub(super) fn pcidevice(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn pcidevice(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let devices = unix.options.paths.sys("bus/pci/devices");
     for device in devices.map_err(|error| CollectError::at("bus/pci/devices", &error))? {
         if let Some(address) = address(&device.name) {
@@ -68,7 +71,7 @@ fn address(name: &str) -> Option<[&str; 4]> {
     name.split([':', '.']).collect::<Vec<_>>().try_into().ok()
 }
 
-fn write_info(page: &mut Page, device: &Directory, labels: &[(&str, &str)]) {
+fn write_info(page: &mut ExpositionWriter, device: &SysfsDirectory, labels: &[(&str, &str)]) {
     let target = fs::read_link(&device.path).unwrap_or_default();
     let parent = target
         .parent()
@@ -84,7 +87,7 @@ fn write_info(page: &mut Page, device: &Directory, labels: &[(&str, &str)]) {
     );
 }
 
-fn write_values(page: &mut Page, device: &Directory, labels: &[(&str, &str)]) {
+fn write_values(page: &mut ExpositionWriter, device: &SysfsDirectory, labels: &[(&str, &str)]) {
     for (file, part, factor, unknown) in NUMBERS {
         let text = device.text(file).unwrap_or_default();
         let value = text.split(' ').next().and_then(number);

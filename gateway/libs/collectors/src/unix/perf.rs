@@ -8,10 +8,10 @@ use perf_event::{
 };
 use rustix::io::Errno;
 
-use super::{CollectError, Paths, Unix};
+use super::{CollectError, HostPaths, UnixCollector};
 use crate::{
-    files::{Directory, count},
-    page::Page,
+    files::{SysfsDirectory, count},
+    page::ExpositionWriter,
 };
 
 /// More CPUs than any kernel supports.
@@ -133,7 +133,7 @@ impl PerfOptions {
 
 /// The open perf counters.
 #[derive(Debug, Default)]
-pub(super) struct Counters {
+pub(super) struct PerfCounters {
     /// The metric name, the CPU and the counter.
     open: Vec<(String, String, Counter)>,
     /// Errors of the counters that failed to open.
@@ -142,11 +142,11 @@ pub(super) struct Counters {
     are_too_many: bool,
 }
 
-pub(super) fn perf(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn perf(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let mut counters = unix.perf.lock().unwrap_or_else(PoisonError::into_inner);
     // Retry, because permission may have been granted since.
     if counters.open.is_empty() && !counters.are_too_many {
-        *counters = Counters::open(&unix.options.perf, &unix.options.paths, PerfEvent::open)?;
+        *counters = PerfCounters::open(&unix.options.perf, &unix.options.paths, PerfEvent::open)?;
     }
     for (name, cpu, counter) in &mut counters.open {
         // The counter of a CPU that went offline may be unreadable.
@@ -166,13 +166,13 @@ pub(super) fn perf(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     }
 }
 
-impl Counters {
+impl PerfCounters {
     fn open(
         options: &PerfOptions,
-        paths: &Paths,
+        paths: &HostPaths,
         mut open: impl FnMut(PerfEvent, usize) -> io::Result<Counter>,
     ) -> Result<Self, CollectError> {
-        let sys = Directory::new(paths.sys.clone());
+        let sys = SysfsDirectory::new(paths.sys.clone());
         let cpus = if options.cpus.is_empty() {
             sys.text("devices/system/cpu/online")
                 .and_then(|list| PerfOptions::parse_cpus(&list))
@@ -217,7 +217,7 @@ impl Counters {
 /// Returns the selected events and their metric names, grouped by profiler kind or tracepoint.
 fn groups(
     options: &PerfOptions,
-    sys: &Directory,
+    sys: &SysfsDirectory,
     errors: &mut Vec<String>,
 ) -> Vec<(String, Vec<(String, PerfEvent)>)> {
     let mut groups = Vec::new();
@@ -288,7 +288,7 @@ impl PerfEvent {
 mod tests {
     use super::*;
     use crate::unix::{
-        Options,
+        UnixOptions,
         testing::{render_page, rooted, tree},
     };
 
@@ -320,7 +320,7 @@ mod tests {
         assert_eq!(options.unknown_profilers(), ["PageFault"]);
         let paths = rooted(root.path()).paths;
         let mut asked = Vec::new();
-        let counters = Counters::open(&options, &paths, |event, cpu| {
+        let counters = PerfCounters::open(&options, &paths, |event, cpu| {
             asked.push(cpu);
             Err(match event {
                 PerfEvent::Cache(CacheId::LL, CacheOp::READ, CacheResult::MISS) => {
@@ -340,19 +340,19 @@ mod tests {
                 "tracepoint irq:entry: requires CAP_PERFMON or kernel.perf_event_paranoid=0",
             ]
         );
-        let counters = Counters::open(&options, &paths, |_, _| Err(Errno::MFILE.into()));
+        let counters = PerfCounters::open(&options, &paths, |_, _| Err(Errno::MFILE.into()));
         assert!(counters.unwrap().are_too_many);
     }
 
     #[test]
     fn counts_context_switches_if_permitted() {
         let software = Some(vec!["ContextSwitch".to_owned()]);
-        let unix = Unix::new(Options {
+        let unix = UnixCollector::new(UnixOptions {
             perf: PerfOptions {
                 software,
                 ..PerfOptions::default()
             },
-            ..Options::default()
+            ..UnixOptions::default()
         });
         let mut result = Ok(());
         render_page(|page| result = perf(&unix, page));

@@ -2,13 +2,16 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
     files::{self, count, number},
-    page::Page,
+    page::ExpositionWriter,
 };
 
-pub(super) fn processes(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn processes(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let proc = &unix.options.paths.proc;
     let (mut processes, mut threads) = (BTreeMap::new(), BTreeMap::new());
     let (mut pids, mut all_threads) = (0, 0.0);

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::{
-    CollectError, Unix,
+    CollectError, UnixCollector,
     netlink::{NetlinkSocket, attribute, string, u32_at, u64_at, unsigned},
 };
-use crate::{files::count, page::Page};
+use crate::{files::count, page::ExpositionWriter};
 
 const RTM_GETQDISC: u16 = 38;
 const TCMSG_LEN: usize = 20;
@@ -32,7 +32,7 @@ const QUEUE: [(&str, &str); 5] = [
     ),
 ];
 
-pub(super) fn qdisc(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn qdisc(_: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let netlink = NetlinkSocket::route()?;
     let links = netlink.links()?;
     for message in netlink.dump(RTM_GETQDISC, TCMSG_LEN)? {
@@ -41,7 +41,11 @@ pub(super) fn qdisc(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-fn write_metrics(page: &mut Page, links: &BTreeMap<u32, String>, message: &[u8]) -> Option<()> {
+fn write_metrics(
+    page: &mut ExpositionWriter,
+    links: &BTreeMap<u32, String>,
+    message: &[u8],
+) -> Option<()> {
     let device = links.get(&u32_at(message, 4)?)?;
     u32_at(message, 12).filter(|parent| *parent == TC_H_ROOT)?;
     let attributes = message.get(TCMSG_LEN..)?;

@@ -6,10 +6,10 @@ use std::{
 };
 
 use super::{
-    CollectError, Unix,
+    CollectError, UnixCollector,
     netlink::{NetlinkSocket, attribute, records, u32_at, unsigned},
 };
-use crate::{files::count, page::Page};
+use crate::{files::count, page::ExpositionWriter};
 
 const RTM_GETROUTE: u16 = 26;
 const RTMSG_LEN: usize = 12;
@@ -34,7 +34,7 @@ struct RouteEntry {
     weight: Option<u16>,
 }
 
-pub(super) fn routes(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn routes(_: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let netlink = NetlinkSocket::route()?;
     write_metrics(
         page,
@@ -44,7 +44,7 @@ pub(super) fn routes(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-fn write_metrics(page: &mut Page, links: &BTreeMap<u32, String>, messages: &[Vec<u8>]) {
+fn write_metrics(page: &mut ExpositionWriter, links: &BTreeMap<u32, String>, messages: &[Vec<u8>]) {
     let device = |route: &RouteEntry| links.get(&route.link).map_or("", String::as_str);
     let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
     // There is no table label, so a route in several tables yields one series.

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
     files::{count, subdirectories},
-    page::Page,
+    page::ExpositionWriter,
 };
 
 /// The Unix epoch as a TAI64 label.
@@ -15,7 +15,7 @@ const TAI64_EPOCH: u64 = (1 << 62) + 10;
 const WANTED: usize = 17;
 const STATE: usize = 19;
 
-pub(super) fn runit(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn runit(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let directory = &unix.options.runit_directory;
     for service in
         subdirectories(directory).map_err(|error| CollectError::at(directory.display(), &error))?
@@ -61,7 +61,7 @@ pub(super) fn runit(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
 mod tests {
     use super::*;
     use crate::unix::{
-        Options,
+        UnixOptions,
         testing::{assert_lines, collect_with, tree},
     };
 
@@ -76,9 +76,9 @@ mod tests {
         status[..8].copy_from_slice(&0x4000_0000_6000_000a_u64.to_be_bytes());
         status[16..].copy_from_slice(&[0, b'u', 0, 2]);
         fs::write(root.path().join("web/supervise/status"), status).unwrap();
-        let options = Options {
+        let options = UnixOptions {
             runit_directory: root.path().to_owned(),
-            ..Options::default()
+            ..UnixOptions::default()
         };
         let text = collect_with(runit, options);
         assert_lines(

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{CollectError, Unix};
-use crate::{files::number, page::Page};
+use super::{CollectError, UnixCollector};
+use crate::{files::number, page::ExpositionWriter};
 
 /// The columns after a cache's name.
 const COLUMNS: [(&str, &str); 5] = [
@@ -20,7 +20,10 @@ const COLUMNS: [(&str, &str); 5] = [
     ("node_slabinfo_pages_per_slab", "Number of pages per slab."),
 ];
 
-pub(super) fn slabinfo(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn slabinfo(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let text = unix
         .options
         .paths

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{Directory, count, number},
-    page::Page,
+    files::{SysfsDirectory, count, number},
+    page::ExpositionWriter,
 };
 
 /// The `state` label values and the corresponding words in `mdstat`.
@@ -17,7 +17,7 @@ const ARRAY_STATES: [(&str, &str); 5] = [
     ("check", "check"),
 ];
 
-pub(super) fn mdadm(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn mdadm(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("mdstat")?;
     let mut lines = text.lines().peekable();
     while let Some(head) = lines.next() {
@@ -37,7 +37,7 @@ pub(super) fn mdadm(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
         write_array(page, device.trim(), about, &details);
     }
     for array in unix.options.paths.sys("block").unwrap_or_default() {
-        let array_state = Directory::new(array.path.join("md"));
+        let array_state = SysfsDirectory::new(array.path.join("md"));
         let labels = [("device", &*array.name)];
         if let Some(degraded) = array_state.number("degraded") {
             page.gauge(
@@ -72,7 +72,7 @@ pub(super) fn mdadm(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-fn write_array(page: &mut Page, device: &str, about: &str, details: &[&str]) {
+fn write_array(page: &mut ExpositionWriter, device: &str, about: &str, details: &[&str]) {
     let of = ("device", device);
     let status = details.first().copied().unwrap_or_default();
     let blocks = status
@@ -158,7 +158,7 @@ fn write_array(page: &mut Page, device: &str, about: &str, details: &[&str]) {
     );
 }
 
-pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn btrfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     for system in unix.options.paths.sys("fs/btrfs")? {
         // Skip the "features" directory, which also has a "metadata_uuid" file.
         let uuid = system.text("metadata_uuid");
@@ -193,7 +193,7 @@ pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
             );
         }
         for group in ["data", "metadata", "system"] {
-            let folder = Directory::new(system.path.join("allocation").join(group));
+            let folder = SysfsDirectory::new(system.path.join("allocation").join(group));
             let labels = [of, ("block_group_type", group)];
             if let Some(reserved) = folder.number("bytes_reserved") {
                 page.gauge(
@@ -279,7 +279,7 @@ fn copies(layout: &str, devices: f64) -> f64 {
     }
 }
 
-pub(super) fn nvme(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn nvme(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     for device in unix.options.paths.sys("class/nvme")? {
         let get = |file: &str| device.text(file).unwrap_or_default();
         let of = ("device", &*device.name);
@@ -362,7 +362,10 @@ const TAPE: [(&str, &str, f64); 9] = [
     ("write_ns", "write_time_seconds_total", 1e9),
 ];
 
-pub(super) fn tapestats(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn tapestats(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for tape in unix.options.paths.sys("class/scsi_tape")? {
         // "nst0" and "st0a" are the same drive in other modes.
         let is_plain = tape
@@ -372,7 +375,7 @@ pub(super) fn tapestats(unix: &Unix, page: &mut Page) -> Result<(), CollectError
             continue;
         }
         let labels = [("device", &*tape.name)];
-        let stats = Directory::new(tape.path.join("stats"));
+        let stats = SysfsDirectory::new(tape.path.join("stats"));
         for (file, name, unit) in TAPE {
             if let Some(value) = stats.number(file) {
                 let name = format!("node_tape_{name}");
@@ -427,7 +430,10 @@ const FIBRE_CHANNEL_INFO: [&str; 10] = [
     "dev_loss_tmo",
 ];
 
-pub(super) fn fibrechannel(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn fibrechannel(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for host in unix.options.paths.sys("class/fc_host")? {
         let of = ("fc_host", &*host.name);
         let texts = FIBRE_CHANNEL_INFO.map(|file| {
@@ -644,7 +650,10 @@ const INFINIBAND: &[(&str, &str)] = &[
     ("hw_counters/rx_write_requests", "rx_write_requests_total"),
 ];
 
-pub(super) fn infiniband(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn infiniband(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for device in unix.options.paths.sys("class/infiniband")? {
         let of = ("device", &*device.name);
         let get = |file: &str| device.text(file).unwrap_or_default();

@@ -13,12 +13,12 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use url::{Position, Url};
 
-use super::{CollectError, Unix, block_on};
+use super::{CollectError, UnixCollector, block_on};
 use crate::{
     BoxError,
     dial::{Dialer, LIMIT},
     files::number,
-    page::Page,
+    page::ExpositionWriter,
 };
 
 const CALL: &str = "<?xml version=\"1.0\"?><methodCall><methodName>supervisor.getAllProcessInfo</methodName>\
@@ -45,7 +45,7 @@ pub enum SupervisorError {
 
 /// A client for supervisord's XML-RPC endpoint.
 #[derive(Clone, Debug)]
-pub struct Supervisor {
+pub struct SupervisorClient {
     dialer: Dialer,
     /// `host:port` or a socket path.
     place: String,
@@ -53,7 +53,7 @@ pub struct Supervisor {
     authorization: Option<HeaderValue>,
 }
 
-impl Supervisor {
+impl SupervisorClient {
     /// Creates a client for a URL such as `http://host:9001/RPC2` (or `https`) or
     /// `unix:///run/supervisor.sock`. `dialer` receives whether connections need TLS.
     ///
@@ -143,56 +143,56 @@ impl Supervisor {
 
 /// The subset of an XML-RPC response used here: an array of structs, or a fault struct.
 #[derive(Deserialize)]
-struct Response {
-    params: Option<Params>,
-    fault: Option<Holder<Struct>>,
+struct XmlRpcResponse {
+    params: Option<XmlRpcParams>,
+    fault: Option<XmlRpcParam<XmlRpcStruct>>,
 }
 
 #[derive(Deserialize)]
-struct Params {
-    param: Holder<Array>,
+struct XmlRpcParams {
+    param: XmlRpcParam<XmlRpcArray>,
 }
 
 #[derive(Deserialize)]
-struct Holder<T> {
+struct XmlRpcParam<T> {
     value: T,
 }
 
 #[derive(Deserialize)]
-struct Array {
-    array: Data,
+struct XmlRpcArray {
+    array: XmlRpcData,
 }
 
 #[derive(Deserialize)]
-struct Data {
-    data: Values,
+struct XmlRpcData {
+    data: XmlRpcValues,
 }
 
 #[derive(Deserialize)]
-struct Values {
+struct XmlRpcValues {
     #[serde(default)]
-    value: Vec<Struct>,
+    value: Vec<XmlRpcStruct>,
 }
 
 #[derive(Deserialize)]
-struct Struct {
-    r#struct: Members,
+struct XmlRpcStruct {
+    r#struct: XmlRpcMembers,
 }
 
 #[derive(Deserialize)]
-struct Members {
+struct XmlRpcMembers {
     #[serde(default)]
-    member: Vec<Member>,
+    member: Vec<XmlRpcMember>,
 }
 
 #[derive(Deserialize)]
-struct Member {
+struct XmlRpcMember {
     name: String,
-    value: Scalar,
+    value: XmlRpcScalar,
 }
 
 #[derive(Deserialize)]
-struct Scalar {
+struct XmlRpcScalar {
     /// A value without a type is a string.
     #[serde(
         default,
@@ -204,7 +204,7 @@ struct Scalar {
     text: String,
 }
 
-impl Struct {
+impl XmlRpcStruct {
     fn get(&self, name: &str) -> &str {
         let member = self
             .r#struct
@@ -215,7 +215,10 @@ impl Struct {
     }
 }
 
-pub(super) fn supervisord(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn supervisord(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let supervisor = unix
         .options
         .supervisor
@@ -224,8 +227,8 @@ pub(super) fn supervisord(unix: &Unix, page: &mut Page) -> Result<(), CollectErr
     write_metrics(page, &block_on(supervisor.fetch_processes())?)
 }
 
-fn write_metrics(page: &mut Page, answer: &[u8]) -> Result<(), CollectError> {
-    let response: Response = quick_xml::de::from_reader(answer)
+fn write_metrics(page: &mut ExpositionWriter, answer: &[u8]) -> Result<(), CollectError> {
+    let response: XmlRpcResponse = quick_xml::de::from_reader(answer)
         .map_err(|error| CollectError::at("invalid response", &error))?;
     let Some(params) = response.params else {
         let why = response
@@ -289,7 +292,7 @@ mod tests {
 
     /// A mock server that returns `body` to authenticated requests and 401 to others. Without a
     /// body it hangs.
-    fn supervisor(url: &str, body: Option<String>) -> Supervisor {
+    fn supervisor(url: &str, body: Option<String>) -> SupervisorClient {
         let dialer = Dialer::new(move |_| {
             let ((client, mut server), body) = (duplex(1 << 16), body.clone());
             tokio::spawn(async move {
@@ -315,7 +318,7 @@ mod tests {
             });
             Box::pin(async { Ok(Box::new(client) as Stream) })
         });
-        Supervisor::new(url, |_| Ok(dialer)).unwrap()
+        SupervisorClient::new(url, |_| Ok(dialer)).unwrap()
     }
 
     fn process(name: &str, state: u8, status: i8) -> String {
@@ -375,7 +378,7 @@ mod tests {
         );
         for url in ["u:secret@host", "http://u:secret@host:port/"] {
             assert!(
-                !Supervisor::new(url, |_| Ok(silent.dialer.clone()))
+                !SupervisorClient::new(url, |_| Ok(silent.dialer.clone()))
                     .unwrap_err()
                     .to_string()
                     .contains("secret")

@@ -1,9 +1,9 @@
 //! Collects the size and usage of swap areas.
 
-use super::{CollectError, Unix};
-use crate::{files::number, page::Page};
+use super::{CollectError, UnixCollector};
+use crate::{files::number, page::ExpositionWriter};
 
-pub(super) fn swap(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn swap(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let text = unix
         .options
         .paths

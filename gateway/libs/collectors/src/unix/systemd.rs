@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use futures::{StreamExt, TryStreamExt, stream};
 use zbus::{OwnedObjectPath, OwnedVariant};
 
-use super::{CollectError, Options, Unix, block_on, dbus::BusClient};
+use super::{CollectError, UnixCollector, UnixOptions, block_on, dbus::BusClient};
 use crate::{
     files::{count, number},
-    page::Page,
+    page::ExpositionWriter,
 };
 
 const SERVICE: &str = "org.freedesktop.systemd1";
@@ -40,7 +40,7 @@ struct UnitMetric {
     /// The last part of the D-Bus interface name. `SystemdUnit` applies to all unit types.
     interface: &'static str,
     property: &'static str,
-    is_enabled: fn(&Options) -> bool,
+    is_enabled: fn(&UnixOptions) -> bool,
     name: &'static str,
     help: &'static str,
 }
@@ -115,14 +115,17 @@ struct SystemdUnit<'a> {
     values: Vec<(&'static UnitMetric, f64)>,
 }
 
-pub(super) fn systemd(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn systemd(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     block_on(async { collect(&BusClient::system(SERVICE).await?, &unix.options, page).await })
 }
 
 async fn collect(
     bus: &BusClient,
-    options: &Options,
-    page: &mut Page<'_>,
+    options: &UnixOptions,
+    page: &mut ExpositionWriter<'_>,
 ) -> Result<(), CollectError> {
     let listed: Vec<ListedUnit> = bus.call(MANAGER_PATH, MANAGER, "ListUnits").await?;
     write_manager(bus, page).await?;
@@ -166,7 +169,10 @@ async fn collect(
     Ok(())
 }
 
-async fn write_manager(bus: &BusClient, page: &mut Page<'_>) -> Result<(), CollectError> {
+async fn write_manager(
+    bus: &BusClient,
+    page: &mut ExpositionWriter<'_>,
+) -> Result<(), CollectError> {
     let property = |name| bus.property::<String>(MANAGER_PATH, MANAGER, name);
     if let Some(state) = property("SystemState").await? {
         let help = "Whether the system has finished booting and has no failed units.";
@@ -213,7 +219,7 @@ fn version_number(version: &str) -> Option<f64> {
 
 async fn read_unit<'a>(
     bus: &BusClient,
-    options: &Options,
+    options: &UnixOptions,
     listed: &'a ListedUnit,
 ) -> Result<SystemdUnit<'a>, CollectError> {
     let (name, _, _, state, _, _, path, ..) = listed;
@@ -279,7 +285,7 @@ mod tests {
         testing::assert_lines,
     };
 
-    async fn collect_with(options: Options) -> String {
+    async fn collect_with(options: UnixOptions) -> String {
         let bus = mock(
             |_, reply| {
                 let units = [
@@ -320,15 +326,19 @@ mod tests {
             },
         );
         let mut exposition = Exposition::new();
-        collect(&bus.await, &options, &mut Page::new(&mut exposition))
-            .await
-            .unwrap();
+        collect(
+            &bus.await,
+            &options,
+            &mut ExpositionWriter::new(&mut exposition),
+        )
+        .await
+        .unwrap();
         exposition.finish()
     }
 
     #[tokio::test]
     async fn exposes_manager_and_loaded_units() {
-        let text = collect_with(Options::default()).await;
+        let text = collect_with(UnixOptions::default()).await;
         assert_lines(
             &text,
             &[
@@ -350,11 +360,11 @@ mod tests {
 
     #[tokio::test]
     async fn options_enable_metrics_and_filter_units() {
-        let mut options = Options {
+        let mut options = UnixOptions {
             unit_restarts: true,
             unit_start_times: true,
             unit_tasks: true,
-            ..Options::default()
+            ..UnixOptions::default()
         };
         options.units.exclude = Regex::new("ssh").ok();
         let text = collect_with(options).await;

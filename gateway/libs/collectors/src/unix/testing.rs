@@ -5,8 +5,8 @@ use std::{fs, path::Path};
 use protos::prometheus::exposition::Exposition;
 use tempfile::TempDir;
 
-use super::{Collect, Options, Paths, Unix};
-use crate::page::Page;
+use super::{Collect, HostPaths, UnixCollector, UnixOptions};
+use crate::page::ExpositionWriter;
 
 /// Creates a temporary directory with these files.
 pub(super) fn tree(files: &[(&str, &str)]) -> TempDir {
@@ -20,27 +20,27 @@ pub(super) fn tree(files: &[(&str, &str)]) -> TempDir {
 }
 
 /// Returns options that read `proc` and `sys` under `root`.
-pub(super) fn rooted(root: &Path) -> Options {
-    Options {
-        paths: Paths {
+pub(super) fn rooted(root: &Path) -> UnixOptions {
+    UnixOptions {
+        paths: HostPaths {
             proc: root.join("proc"),
             sys: root.join("sys"),
-            ..Paths::default()
+            ..HostPaths::default()
         },
-        ..Options::default()
+        ..UnixOptions::default()
     }
 }
 
 /// Returns the exposition that `write` produces.
-pub(super) fn render_page(write: impl FnOnce(&mut Page)) -> String {
+pub(super) fn render_page(write: impl FnOnce(&mut ExpositionWriter)) -> String {
     let mut exposition = Exposition::new();
-    write(&mut Page::new(&mut exposition));
+    write(&mut ExpositionWriter::new(&mut exposition));
     exposition.finish()
 }
 
 /// Returns a collector's output with these options.
-pub(super) fn collect_with(collect: Collect, options: Options) -> String {
-    render_page(|page| collect(&Unix::new(options), page).unwrap())
+pub(super) fn collect_with(collect: Collect, options: UnixOptions) -> String {
+    render_page(|page| collect(&UnixCollector::new(options), page).unwrap())
 }
 
 /// Returns a collector's output for a host with these files.

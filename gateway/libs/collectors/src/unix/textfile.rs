@@ -12,10 +12,13 @@ use protos::prometheus::{
     exposition::{Entry, Format, Options, Parser},
 };
 
-use super::{CollectError, Unix};
-use crate::{glob, page::Page};
+use super::{CollectError, UnixCollector};
+use crate::{glob, page::ExpositionWriter};
 
-pub(super) fn textfile(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn textfile(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let mut errors = Vec::new();
     let mut seen = HashSet::new();
     for directory in expand_directories(&unix.options.textfile_directories) {
@@ -86,7 +89,7 @@ fn files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
 
 /// Exposes all of a file's samples, or none on error. Returns its modification time.
 fn write_file(
-    page: &mut Page,
+    page: &mut ExpositionWriter,
     file: &Path,
     seen: &mut HashSet<Vec<u8>>,
 ) -> Result<SystemTime, String> {
@@ -152,7 +155,7 @@ fn write_file(
 mod tests {
     use super::*;
     use crate::unix::{
-        Options,
+        UnixOptions,
         testing::{assert_lines, collect_with, tree},
     };
 
@@ -162,9 +165,9 @@ mod tests {
             ("app1/metrics/a.prom", "first 1\nboth{a=\"1\",b=\"2\"} 1\n"),
             ("app2/metrics/a.prom", "second 2\nboth{b=\"2\",a=\"1\"} 2\n"),
         ]);
-        let options = Options {
+        let options = UnixOptions {
             textfile_directories: vec![format!("{}/app[0-9]/metrics", root.path().display())],
-            ..Options::default()
+            ..UnixOptions::default()
         };
         let text = collect_with(textfile, options);
         assert_lines(

@@ -4,8 +4,8 @@ use std::{io, sync::atomic::Ordering};
 
 use rtime_clock::adjtime::{Timex, adjtimex};
 
-use super::{CollectError, Unix};
-use crate::{files::count, page::Page};
+use super::{CollectError, UnixCollector};
+use crate::{files::count, page::ExpositionWriter};
 
 /// The state of an unsynchronized clock (`TIME_ERROR`).
 const NOT_SYNCHRONIZED: i32 = 5;
@@ -20,7 +20,7 @@ const PARTS: f64 = 1e6 * 65536.0;
 /// most half a second.
 const OFFSET_MAX: f64 = 4.0;
 
-pub(super) fn timex(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn timex(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     // With no mode bits set, the call only reads.
     let mut timex = Timex::new();
     match adjtimex(&mut timex) {
@@ -34,7 +34,7 @@ pub(super) fn timex(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     }
 }
 
-fn write_metrics(unix: &Unix, timex: &Timex, state: i32, page: &mut Page) {
+fn write_metrics(unix: &UnixCollector, timex: &Timex, state: i32, page: &mut ExpositionWriter) {
     let clock = &timex.0;
     let unit = match clock.status & NANOSECONDS {
         0 => 1e6,
@@ -151,15 +151,20 @@ mod tests {
 
     use super::*;
 
-    fn collect_from_files(unix: &Unix, timex: &Timex, state: i32) -> String {
+    fn collect_from_files(unix: &UnixCollector, timex: &Timex, state: i32) -> String {
         let mut exposition = Exposition::new();
-        write_metrics(unix, timex, state, &mut Page::new(&mut exposition));
+        write_metrics(
+            unix,
+            timex,
+            state,
+            &mut ExpositionWriter::new(&mut exposition),
+        );
         exposition.finish()
     }
 
     #[test]
     fn units_follow_the_nano_status_bit() {
-        let unix = Unix::default();
+        let unix = UnixCollector::default();
         let mut timex = Timex::new();
         timex.0.offset = -1_500_000;
         timex.0.freq = 65536 * 100;

@@ -3,10 +3,10 @@
 use std::io;
 
 use super::{
-    CollectError, Unix,
+    CollectError, UnixCollector,
     netlink::{GenericFamily, Messages, attribute, encode, string, unsigned},
 };
-use crate::{files::count, page::Page};
+use crate::{files::count, page::ExpositionWriter};
 
 const CMD_GET_INTERFACE: u8 = 5;
 const CMD_GET_STATION: u8 = 17;
@@ -39,7 +39,7 @@ const NUMBERS: [(&str, &[u16], f64); 9] = [
     ("beacon_loss_total", &[18], 1.0),
 ];
 
-pub(super) fn wifi(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn wifi(_: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     GenericFamily::open("nl80211")
         .and_then(|family| {
             write_metrics(page, |command, attributes| family.dump(command, attributes))
@@ -48,7 +48,7 @@ pub(super) fn wifi(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
 }
 
 fn write_metrics(
-    page: &mut Page,
+    page: &mut ExpositionWriter,
     dump: impl Fn(u8, &[u8]) -> io::Result<Messages>,
 ) -> io::Result<()> {
     for interface in dump(CMD_GET_INTERFACE, &[])? {
@@ -93,7 +93,7 @@ fn write_metrics(
 }
 
 /// Exposes a network if the device has joined it. Other scan results have no status.
-fn write_network(page: &mut Page, device: (&str, &str), message: &[u8]) -> Option<()> {
+fn write_network(page: &mut ExpositionWriter, device: (&str, &str), message: &[u8]) -> Option<()> {
     let network = attribute(message, ATTR_BSS)?;
     let mode = match unsigned(network, BSS_STATUS)? {
         0 | 1 => "client",
@@ -127,7 +127,7 @@ fn ssid(mut elements: &[u8]) -> Option<&[u8]> {
     }
 }
 
-fn write_station(page: &mut Page, device: (&str, &str), message: &[u8]) -> Option<()> {
+fn write_station(page: &mut ExpositionWriter, device: (&str, &str), message: &[u8]) -> Option<()> {
     let address = mac_address(attribute(message, ATTR_MAC)?);
     let info = attribute(message, ATTR_STA_INFO)?;
     let mut write_metrics = |part: &str, value: f64| {

@@ -1,9 +1,9 @@
 //! Counts the packets that IPsec dropped, by reason.
 
-use super::{CollectError, Unix};
-use crate::{files::number, page::Page};
+use super::{CollectError, UnixCollector};
+use crate::{files::number, page::ExpositionWriter};
 
-pub(super) fn xfrm(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn xfrm(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let text = unix
         .options
         .paths

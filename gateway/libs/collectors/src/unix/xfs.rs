@@ -1,7 +1,7 @@
 //! Collects per-filesystem XFS statistics.
 
-use super::{CollectError, Unix};
-use crate::{files::number, page::Page};
+use super::{CollectError, UnixCollector};
+use crate::{files::number, page::ExpositionWriter};
 
 /// The lines of a filesystem's `stats` file and the metric names of their values.
 const LINES: [(&str, &[&str]); 8] = [
@@ -80,7 +80,7 @@ const LINES: [(&str, &[&str]); 8] = [
     ),
 ];
 
-pub(super) fn xfs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn xfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     for system in unix.options.paths.sys("fs/xfs")? {
         let Some(stats) = system.text("stats/stats") else {
             continue;

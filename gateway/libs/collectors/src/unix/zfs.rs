@@ -2,10 +2,10 @@
 
 use std::{fs, path::Path};
 
-use super::{CollectError, Unix};
+use super::{CollectError, UnixCollector};
 use crate::{
-    files::{self, Directory, number, subdirectories},
-    page::Page,
+    files::{self, SysfsDirectory, number, subdirectories},
+    page::ExpositionWriter,
 };
 
 /// The global kstat files and their metric prefixes.
@@ -38,7 +38,7 @@ const NUMBERS: [&str; 2] = ["3", "4"];
 
 const HELP: &str = "A ZFS statistic from kstat.";
 
-pub(super) fn zfs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn zfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let base = unix.options.paths.proc.join("spl/kstat/zfs");
     let pools = subdirectories(&base)?;
     for (file, subsystem) in SHARED {
@@ -74,7 +74,7 @@ fn rows(text: &str) -> impl Iterator<Item = (&str, &str, &str)> {
         .skip(1)
 }
 
-fn write_pool(page: &mut Page, pool: &Directory) {
+fn write_pool(page: &mut ExpositionWriter, pool: &SysfsDirectory) {
     let of_pool = ("zpool", &*pool.name);
     let io = pool.text("io").unwrap_or_default();
     let mut lines = io.lines().skip_while(|line| !line.starts_with("nread"));

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{CollectError, Unix};
-use crate::{files::number, page::Page};
+use super::{CollectError, UnixCollector};
+use crate::{files::number, page::ExpositionWriter};
 
-pub(super) fn zoneinfo(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn zoneinfo(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let text = unix
         .options
         .paths

@@ -11,7 +11,7 @@ mod tcp;
 
 use std::{collections::BTreeMap, future::Future, time::Duration};
 
-use collectors::blackbox::{Modules, Request};
+use collectors::blackbox::{ProbeModules, ProbeRequest};
 use protos::prometheus::exposition::Exposition;
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, BufReader},
@@ -55,12 +55,12 @@ impl ProbeResult {
 
 /// Runs a probe with a module written in YAML flow style.
 async fn probe(module: &str, target: &str) -> ProbeResult {
-    let modules = Modules::read(&format!("modules: {{ test: {module} }}")).unwrap();
-    let request = Request {
+    let modules = ProbeModules::read(&format!("modules: {{ test: {module} }}")).unwrap();
+    let request = ProbeRequest {
         module: "test",
         target,
         patience: Some(Duration::from_secs(20)),
-        ..Request::default()
+        ..ProbeRequest::default()
     };
     let mut page = Exposition::new();
     let failure = modules.probe(request, Duration::ZERO, &mut page).await;

@@ -1,12 +1,12 @@
 //! Parsing and validation of module files.
 
-use collectors::blackbox::{Modules, Request};
+use collectors::blackbox::{ProbeModules, ProbeRequest};
 use protos::prometheus::exposition::Exposition;
 
 #[test]
 fn accepts_every_blackbox_exporter_setting() {
     let text = include_str!("modules.yml");
-    let modules = Modules::read(text).unwrap();
+    let modules = ProbeModules::read(text).unwrap();
     let names: Vec<&str> = modules.names().collect();
     assert_eq!(names, ["dns", "grpc", "http", "icmp", "tcp"]);
 }
@@ -53,7 +53,7 @@ fn errors_report_their_line() {
         ),
     ];
     for (text, line, reason) in table {
-        let wrong = Modules::read(text).unwrap_err();
+        let wrong = ProbeModules::read(text).unwrap_err();
         assert!(wrong.why.contains(reason), "{text}: {wrong}");
         assert_eq!(wrong.line, Some(line), "{text}: {wrong}");
         assert!(!wrong.why.contains('\n'), "{wrong}");
@@ -64,7 +64,7 @@ fn errors_report_their_line() {
 async fn rejects_invalid_requests() {
     let modules =
         "modules: { http: { prober: http, http: { headers: { Host: a } } }, odd: { prober: x } }";
-    let modules = Modules::read(modules).unwrap();
+    let modules = ProbeModules::read(modules).unwrap();
     let table = [
         ("", "a", "", "Unknown module \"http_2xx\""),
         ("none", "a", "", "Unknown module \"none\""),
@@ -78,7 +78,7 @@ async fn rejects_invalid_requests() {
         ),
     ];
     for (module, target, hostname, reason) in table {
-        let request = Request {
+        let request = ProbeRequest {
             module,
             target,
             hostname,
@@ -95,9 +95,13 @@ async fn rejects_invalid_requests() {
 fn keys_may_be_left_empty() {
     let text = "modules:\n  a:\n    prober: http\n    http:\n  b:\n    dns:\n  c:\n    http:\n      \
                 headers:\n      method:\n      fail_if_body_matches_regexp:\n      tls_config:\n";
-    let modules = Modules::read(text).unwrap();
+    let modules = ProbeModules::read(text).unwrap();
     assert_eq!(modules.names().count(), 3);
     for text in ["", "# nothing\n", "modules:\n"] {
-        assert_eq!(Modules::read(text).unwrap().names().count(), 0, "{text:?}");
+        assert_eq!(
+            ProbeModules::read(text).unwrap().names().count(),
+            0,
+            "{text:?}"
+        );
     }
 }

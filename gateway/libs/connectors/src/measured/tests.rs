@@ -51,13 +51,20 @@ fn request() -> Vec<u8> {
     request.encode_to_vec()
 }
 
-fn definition(kind: Kind, conditions: &[&str], values: &[&str]) -> Definition {
+fn definition(kind: MetricKind, conditions: &[&str], values: &[&str]) -> MetricDefinition {
     let compile = |_: &str| Err("regular expressions are not used here".to_owned());
-    Definition {
+    MetricDefinition {
         name: "m".to_owned(),
         description: String::new(),
         unit: "1".to_owned(),
-        measure: Measure::new(Signal::Logs, ottl::Level::Log, conditions, values, compile).unwrap(),
+        measure: NumericExpressions::new(
+            Signal::Logs,
+            ottl::ContextLevel::Log,
+            conditions,
+            values,
+            compile,
+        )
+        .unwrap(),
         kind,
         attributes: Vec::new(),
         resource: Vec::new(),
@@ -67,18 +74,18 @@ fn definition(kind: Kind, conditions: &[&str], values: &[&str]) -> Definition {
 fn wanted(key: &str, default: Option<&str>) -> AttributeSelector {
     AttributeSelector {
         key: key.to_owned(),
-        default: default.map(|text| Value::Text(text.to_owned())),
+        default: default.map(|text| DefaultValue::Text(text.to_owned())),
         is_optional: false,
     }
 }
 
 /// Formats the resource, attributes and value of each derived data point.
-fn made(definition: Definition, looks_around: bool) -> Vec<String> {
+fn made(definition: MetricDefinition, looks_around: bool) -> Vec<String> {
     made_of(&request(), definition, looks_around)
 }
 
-fn made_of(request: &[u8], definition: Definition, looks_around: bool) -> Vec<String> {
-    let settings = Settings {
+fn made_of(request: &[u8], definition: MetricDefinition, looks_around: bool) -> Vec<String> {
+    let settings = MeasureSettings {
         definitions: vec![definition],
         scope: "test",
         looks_around,
@@ -86,7 +93,7 @@ fn made_of(request: &[u8], definition: Definition, looks_around: bool) -> Vec<St
         added: vec![("by".to_owned(), "c".to_owned())],
         mode: ErrorMode::Propagate,
     };
-    let client = Client::default();
+    let client = ClientInfo::default();
     let (body, points) = derive(
         &settings,
         Signal::Logs,
@@ -133,7 +140,7 @@ fn made_of(request: &[u8], definition: Definition, looks_around: bool) -> Vec<St
 
 #[test]
 fn items_are_counted_by_resource_and_attributes() {
-    let mut count = definition(Kind::Count, &[], &[]);
+    let mut count = definition(MetricKind::Count, &[], &[]);
     let times = format!("[{NOW}, {NOW}]");
     assert_eq!(
         made(count.clone(), true),
@@ -157,21 +164,21 @@ fn items_are_counted_by_resource_and_attributes() {
     );
     // Without the fallback to the resource, a required attribute is missing.
     assert!(made(count, false).is_empty());
-    let some = definition(Kind::Count, &["attributes[\"route\"] == \"/y\""], &[]);
+    let some = definition(MetricKind::Count, &["attributes[\"route\"] == \"/y\""], &[]);
     assert_eq!(made(some, true), ["a,h,c||AsInt(1)|[9, 9]"]);
 }
 
 #[test]
 fn expressions_provide_values() {
-    let mut sum = definition(Kind::Sum, &[], &["Int(attributes[\"took\"])"]);
+    let mut sum = definition(MetricKind::Sum, &[], &["Int(attributes[\"took\"])"]);
     sum.resource = vec![wanted("host", None), wanted("zone", Some("z"))];
     // The two services now share one resource.
     assert_eq!(made(sum, false), ["h,z,c||AsInt(41)|[5, 9]"]);
-    let gauge = definition(Kind::Gauge, &[], &["Double(attributes[\"took\"])"]);
+    let gauge = definition(MetricKind::Gauge, &[], &["Double(attributes[\"took\"])"]);
     assert_eq!(made(gauge, false)[0], "a,h,c||AsDouble(30.0)|[5, 9]");
-    let buckets = Buckets::Explicit(vec![5.0, 10.0]);
+    let buckets = BucketLayout::Explicit(vec![5.0, 10.0]);
     let values = ["Int(attributes[\"took\"])", "2"];
-    let histogram = definition(Kind::Histogram(buckets), &[], &values);
+    let histogram = definition(MetricKind::Histogram(buckets), &[], &values);
     assert_eq!(
         made(histogram, false),
         ["a,h,c|[2, 2, 2]|Some(80.0)", "b,h,c|[2, 0, 0]|Some(2.0)"]
@@ -187,7 +194,7 @@ fn numbers_and_strings_are_separate_series() {
         value: Some(any_value::Value::IntValue(3)),
     });
     records[2].attributes[1] = pair("took", "3");
-    let mut count = definition(Kind::Count, &[], &[]);
+    let mut count = definition(MetricKind::Count, &[], &[]);
     count.attributes = vec![wanted("took", None)];
     let made = made_of(&request.encode_to_vec(), count, true);
     assert_eq!(made.len(), 2, "{made:?}");

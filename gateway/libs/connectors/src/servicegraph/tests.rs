@@ -13,14 +13,14 @@ const CLIENT: i32 = 3;
 const PRODUCER: i32 = 4;
 const CONSUMER: i32 = 5;
 
-fn settings() -> Settings {
+fn settings() -> ServiceGraphSettings {
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-    Settings {
+    ServiceGraphSettings {
         dimensions: Vec::new(),
         database_names: names(&["db.name"]),
         peers: names(&["peer.service", "db.system"]),
         has_virtual_label: false,
-        buckets: Buckets::Explicit(vec![0.01, 1.0]),
+        buckets: BucketLayout::Explicit(vec![0.01, 1.0]),
         waiting_max: 1000,
         wait: Duration::from_secs(2),
         instance: None,
@@ -56,7 +56,11 @@ fn raw(
 }
 
 /// Records all requests at once and flushes `seconds` later.
-fn counted(settings: Settings, bodies: &[Vec<u8>], seconds: u64) -> BTreeMap<String, Vec<u64>> {
+fn counted(
+    settings: ServiceGraphSettings,
+    bodies: &[Vec<u8>],
+    seconds: u64,
+) -> BTreeMap<String, Vec<u64>> {
     let mut graph = ServiceGraph::new(Arc::new(settings), 0);
     for body in bodies {
         graph.ingest(body, SECOND);
@@ -127,7 +131,7 @@ fn request_fails_if_either_span_fails() {
 
 #[test]
 fn missing_side_becomes_virtual_node() {
-    let requests = |settings: Settings, body: Vec<u8>, seconds| {
+    let requests = |settings: ServiceGraphSettings, body: Vec<u8>, seconds| {
         let found = counted(settings, &[body], seconds).into_iter();
         let mut found = found.filter(|(key, _)| key.contains("request_total"));
         found.next().map(|(key, _)| key)
@@ -144,14 +148,14 @@ fn missing_side_becomes_virtual_node() {
     );
     let expected = metric("request_total", "a", "virtual_node", "mail", "");
     assert_eq!(requests(settings(), peer.clone(), 2), Some(expected));
-    let without = Settings {
+    let without = ServiceGraphSettings {
         peers: Vec::new(),
         ..settings()
     };
     assert_eq!(requests(without, peer, 2), None);
 
     let root = one("a", SERVER, [1, 0], 5, &[]);
-    let labelled = Settings {
+    let labelled = ServiceGraphSettings {
         has_virtual_label: true,
         ..settings()
     };
@@ -165,7 +169,7 @@ fn missing_side_becomes_virtual_node() {
 
 #[test]
 fn dimensions_are_prefixed_by_side() {
-    let settings = Settings {
+    let settings = ServiceGraphSettings {
         dimensions: vec!["zone".to_owned()],
         ..settings()
     };
@@ -180,7 +184,7 @@ fn dimensions_are_prefixed_by_side() {
 
 #[test]
 fn all_series_have_instance_label() {
-    let settings = Settings {
+    let settings = ServiceGraphSettings {
         instance: Some("node-1".to_owned()),
         ..settings()
     };
@@ -197,7 +201,7 @@ fn all_series_have_instance_label() {
 
 #[test]
 fn spans_over_store_limit_are_counted_as_dropped() {
-    let settings = Settings {
+    let settings = ServiceGraphSettings {
         waiting_max: 1,
         ..settings()
     };

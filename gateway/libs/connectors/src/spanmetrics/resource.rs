@@ -11,7 +11,7 @@ use protos::{
     },
 };
 
-use super::{Settings, sampled::adjusted_count};
+use super::{SpanMetricsSettings, sampled::adjusted_count};
 use crate::{
     histogram::{self, Histogram},
     labels::{UniqueLabels, attribute},
@@ -37,7 +37,7 @@ pub(super) struct ResourceState {
 /// A span to record, with its context.
 #[derive(Clone, Copy)]
 pub(super) struct SpanObservation<'a> {
-    pub(super) settings: &'a Settings,
+    pub(super) settings: &'a SpanMetricsSettings,
     pub(super) resource: &'a [Attribute<'a>],
     pub(super) span: Span<'a>,
     pub(super) head: SpanHead<'a>,
@@ -120,7 +120,7 @@ impl ResourceState {
 
     pub(super) fn metrics(
         &mut self,
-        settings: &Settings,
+        settings: &SpanMetricsSettings,
         interval: FlushInterval,
     ) -> ResourceMetrics {
         let temporality = settings.temporality;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use protos::{AttributeValue, Scope, SpanHead, otlp::metrics::v1::AggregationTemporality};
 
 use crate::{
-    Buckets, Dimension,
+    BucketLayout, Dimension,
     labels::{INSTANCE, UniqueLabels},
 };
 
@@ -22,7 +22,7 @@ pub const DEFAULT_DIMENSIONS: [&str; 4] = [SERVICE_NAME, SPAN_NAME, SPAN_KIND, S
 
 /// Settings of span metrics.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Settings {
+pub struct SpanMetricsSettings {
     /// Prefix of the metric names, joined with a dot.
     pub namespace: String,
     /// Cumulative or delta temporality.
@@ -52,23 +52,23 @@ pub struct Settings {
     /// How long an idle series is retained. Zero disables expiration.
     pub series_expiration: Duration,
     /// The unit of the duration histogram.
-    pub unit: Unit,
+    pub unit: TimeUnit,
     /// The buckets of the duration histogram. `None` disables that metric.
-    pub buckets: Option<Buckets>,
+    pub buckets: Option<BucketLayout>,
     /// Maximum number of exemplars per data point.
     pub exemplars_max: usize,
 }
 
 /// The unit of durations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unit {
+pub enum TimeUnit {
     /// `ms`.
     Milliseconds,
     /// `s`.
     Seconds,
 }
 
-impl Unit {
+impl TimeUnit {
     /// Converts a duration to this unit.
     pub fn of(self, duration: Duration) -> f64 {
         let nanoseconds = duration.as_nanos() as f64;
@@ -86,7 +86,7 @@ impl Unit {
     }
 }
 
-impl Settings {
+impl SpanMetricsSettings {
     /// The labels shared by all spans of a scope. They are computed once, because reading the scope
     /// name scans all its spans.
     pub(super) fn of_scope<'a>(&self, scope: Scope<'a>) -> Vec<(&'static str, &'a str)> {

@@ -10,12 +10,12 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::*;
 use crate::{
-    Buckets, Dimension,
+    BucketLayout, Dimension,
     testing::{SECOND, decode, labels, points, request, span, text},
 };
 
-fn settings() -> Settings {
-    Settings {
+fn settings() -> SpanMetricsSettings {
+    SpanMetricsSettings {
         namespace: "traces.span.metrics".to_owned(),
         temporality: AggregationTemporality::Cumulative,
         dimensions: Vec::new(),
@@ -30,8 +30,8 @@ fn settings() -> Settings {
         series_max: 0,
         resource_expiration: Duration::ZERO,
         series_expiration: Duration::ZERO,
-        unit: Unit::Milliseconds,
-        buckets: Some(Buckets::Explicit(vec![2.0, 10.0, 100.0])),
+        unit: TimeUnit::Milliseconds,
+        buckets: Some(BucketLayout::Explicit(vec![2.0, 10.0, 100.0])),
         exemplars_max: 0,
     }
 }
@@ -43,7 +43,7 @@ fn named(name: &str, default: Option<&str>) -> Dimension {
     }
 }
 
-fn taken(settings: Settings, bodies: &[Vec<u8>]) -> SpanMetrics {
+fn taken(settings: SpanMetricsSettings, bodies: &[Vec<u8>]) -> SpanMetrics {
     let mut metrics = SpanMetrics::new(Arc::new(settings), SECOND);
     for body in bodies {
         metrics.ingest(body, 2 * SECOND);
@@ -84,7 +84,7 @@ fn spans_are_counted_and_measured() {
 
 #[test]
 fn labels_follow_configured_dimensions() {
-    let settings = Settings {
+    let settings = SpanMetricsSettings {
         namespace: String::new(),
         dimensions: vec![
             named("region", None),
@@ -157,7 +157,7 @@ fn labels_follow_configured_dimensions() {
 
 #[test]
 fn series_over_limit_go_to_overflow() {
-    let settings = Settings {
+    let settings = SpanMetricsSettings {
         series_max: 2,
         buckets: None,
         ..settings()
@@ -209,9 +209,9 @@ fn new_counter_starts_at_zero() {
 
 #[test]
 fn exemplars_are_sent_once() {
-    let settings = Settings {
+    let settings = SpanMetricsSettings {
         exemplars_max: 2,
-        buckets: Some(Buckets::Exponential(160)),
+        buckets: Some(BucketLayout::Exponential(160)),
         ..settings()
     };
     let spans = (1..5).map(|time| span("a", time, &[])).collect();
@@ -236,15 +236,15 @@ fn exemplars_are_sent_once() {
 fn idle_series_expire() {
     let body = |service: &str| request(&[("service.name", service)], vec![span("a", 1, &[])]);
     let expiring = [
-        Settings {
+        SpanMetricsSettings {
             resource_expiration: Duration::from_secs(10),
             ..settings()
         },
-        Settings {
+        SpanMetricsSettings {
             series_expiration: Duration::from_secs(10),
             ..settings()
         },
-        Settings {
+        SpanMetricsSettings {
             resources_max: 1,
             ..settings()
         },
@@ -269,7 +269,7 @@ fn each_span_is_counted_once_in_any_order() {
     for seed in 0..50 {
         let mut chance = StdRng::seed_from_u64(seed);
         let is_delta = chance.random();
-        let settings = Settings {
+        let settings = SpanMetricsSettings {
             temporality: if is_delta {
                 AggregationTemporality::Delta
             } else {

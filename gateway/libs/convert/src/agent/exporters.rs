@@ -1,16 +1,16 @@
 //! Maps the Agent's embedded exporters and their settings to components.
 
 use crate::{
-    body::{Block, Body},
+    body::{BlockBody, GeneratedBlock},
     table::{
-        Converter, Field, any, block, blocks, boolean, commas, custom, duration, map, number, text,
-        texts, unsupported, within,
+        Converter, FieldMapping, any, block, blocks, boolean, commas, custom, duration, map,
+        number, text, texts, unsupported, within,
     },
-    yaml::{self, Node},
+    yaml::{self, YamlNode},
 };
 
 /// An integration's key, its component and its settings.
-type Integration = (&'static str, &'static str, &'static [Field]);
+type Integration = (&'static str, &'static str, &'static [FieldMapping]);
 
 pub(super) const ALL: &[Integration] = &[
     ("agent", "prometheus.exporter.self", &[]),
@@ -48,13 +48,13 @@ pub(super) const ALL: &[Integration] = &[
     ("statsd_exporter", "prometheus.exporter.statsd", STATSD),
 ];
 
-const APACHE: &[Field] = &[
+const APACHE: &[FieldMapping] = &[
     text("scrape_uri").default("http://localhost/server-status?auto"),
     text("host_override"),
     boolean("insecure"),
 ];
 
-const BLACKBOX: &[Field] = &[
+const BLACKBOX: &[FieldMapping] = &[
     text("config_file"),
     custom("blackbox_config", |converter, settings, body| {
         embed(converter, settings, "blackbox_config", body);
@@ -77,14 +77,14 @@ const BLACKBOX: &[Field] = &[
 ];
 
 /// Converts a nested exporter configuration to an inline YAML string.
-fn embed(converter: &mut Converter, settings: &Node, key: &str, body: &mut Body) {
+fn embed(converter: &mut Converter, settings: &YamlNode, key: &str, body: &mut BlockBody) {
     if let Some(inner) = settings.get(key) {
         let text = yaml::write(inner);
         body.set("config", converter.variables.expression(&text));
     }
 }
 
-const CADVISOR: &[Field] = &[
+const CADVISOR: &[FieldMapping] = &[
     boolean("store_container_labels").default("true"),
     texts("allowlisted_container_labels"),
     texts("env_metadata_allowlist"),
@@ -112,7 +112,7 @@ const CADVISOR: &[Field] = &[
 const RENAMED: &str = "this is a deprecated name; see the collector's block in \
      docs/reference/prometheus.exporter.unix.md";
 
-const UNIX: &[Field] = &[
+const UNIX: &[FieldMapping] = &[
     boolean("include_exporter_metrics"),
     text("procfs_path").default("/proc"),
     text("sysfs_path").default("/sys"),
@@ -282,7 +282,7 @@ const UNIX: &[Field] = &[
     unsupported("diskstats_ignored_devices", RENAMED),
 ];
 
-const CONSUL: &[Field] = &[
+const CONSUL: &[FieldMapping] = &[
     text("server").default("http://localhost:8500"),
     text("ca_file"),
     text("cert_file"),
@@ -298,7 +298,7 @@ const CONSUL: &[Field] = &[
     boolean("generate_health_summary").default("true"),
 ];
 
-const DNSMASQ: &[Field] = &[
+const DNSMASQ: &[FieldMapping] = &[
     text("dnsmasq_address")
         .named("address")
         .default("localhost:53"),
@@ -308,7 +308,7 @@ const DNSMASQ: &[Field] = &[
     boolean("expose_leases"),
 ];
 
-const ELASTICSEARCH: &[Field] = &[
+const ELASTICSEARCH: &[FieldMapping] = &[
     text("address").default("http://localhost:9200"),
     duration("timeout").default("5s"),
     boolean("all"),
@@ -332,7 +332,7 @@ const ELASTICSEARCH: &[Field] = &[
     ),
 ];
 
-const GITHUB: &[Field] = &[
+const GITHUB: &[FieldMapping] = &[
     text("api_url").default("https://api.github.com"),
     texts("repositories"),
     texts("organizations"),
@@ -345,7 +345,7 @@ const GITHUB: &[Field] = &[
     number("github_rate_limit").default("15000"),
 ];
 
-const KAFKA: &[Field] = &[
+const KAFKA: &[FieldMapping] = &[
     texts("kafka_uris"),
     boolean("use_sasl"),
     boolean("use_sasl_handshake").default("true"),
@@ -381,7 +381,7 @@ const KAFKA: &[Field] = &[
     text("groups_exclude_regex").default("^$"),
 ];
 
-const MEMCACHED: &[Field] = &[
+const MEMCACHED: &[FieldMapping] = &[
     text("memcached_address")
         .named("address")
         .default("localhost:11211"),
@@ -389,7 +389,7 @@ const MEMCACHED: &[Field] = &[
     block("tls_config", crate::http_client::TLS),
 ];
 
-const MONGODB: &[Field] = &[
+const MONGODB: &[FieldMapping] = &[
     text("mongodb_uri"),
     boolean("compatible_mode").default("true"),
     boolean("collect_all").default("true"),
@@ -411,7 +411,7 @@ const MONGODB: &[Field] = &[
     boolean("enable_pbm_metrics"),
 ];
 
-const MSSQL: &[Field] = &[
+const MSSQL: &[FieldMapping] = &[
     text("connection_string"),
     text("connection_name"),
     number("max_idle_connections").default("3"),
@@ -426,7 +426,7 @@ const MSSQL: &[Field] = &[
     }),
 ];
 
-const MYSQL: &[Field] = &[
+const MYSQL: &[FieldMapping] = &[
     text("data_source_name"),
     texts("enable_collectors"),
     texts("disable_collectors"),
@@ -500,7 +500,7 @@ const MYSQL: &[Field] = &[
     ),
 ];
 
-const ORACLEDB: &[Field] = &[
+const ORACLEDB: &[FieldMapping] = &[
     text("connection_string"),
     text("username"),
     text("password"),
@@ -526,7 +526,7 @@ const ORACLEDB: &[Field] = &[
     .named("database"),
 ];
 
-const POSTGRES: &[Field] = &[
+const POSTGRES: &[FieldMapping] = &[
     texts("data_source_names"),
     boolean("disable_settings_metrics"),
     boolean("disable_default_metrics"),
@@ -541,7 +541,7 @@ const POSTGRES: &[Field] = &[
     ),
 ];
 
-const PROCESS: &[Field] = &[
+const PROCESS: &[FieldMapping] = &[
     blocks(
         "process_names",
         &[
@@ -560,7 +560,7 @@ const PROCESS: &[Field] = &[
     boolean("remove_empty_groups"),
 ];
 
-const REDIS: &[Field] = &[
+const REDIS: &[FieldMapping] = &[
     boolean("include_exporter_metrics"),
     text("redis_addr"),
     text("redis_user"),
@@ -594,7 +594,7 @@ const REDIS: &[Field] = &[
     boolean("skip_tls_verification"),
 ];
 
-const SNMP: &[Field] = &[
+const SNMP: &[FieldMapping] = &[
     text("config_file"),
     text("config_merge_strategy").default("replace"),
     number("concurrency").default("1"),
@@ -606,24 +606,24 @@ const SNMP: &[Field] = &[
 ];
 
 /// Converts `walk_params`, whose names become block labels.
-fn walk_params(converter: &mut Converter, settings: &Node, body: &mut Body) {
-    const PARAMETERS: &[Field] = &[
+fn walk_params(converter: &mut Converter, settings: &YamlNode, body: &mut BlockBody) {
+    const PARAMETERS: &[FieldMapping] = &[
         number("max_repetitions"),
         number("retries"),
         duration("timeout"),
         boolean("use_unconnected_udp_socket"),
     ];
     let all = settings.get("walk_params");
-    for entry in all.map(Node::entries).unwrap_or_default() {
+    for entry in all.map(YamlNode::entries).unwrap_or_default() {
         let label = crate::body::label(&entry.key);
         let made = converter.convert(PARAMETERS, &entry.value);
-        body.push(Block::new("walk_param", &label, made));
+        body.push(GeneratedBlock::new("walk_param", &label, made));
     }
 }
 
-const SQUID: &[Field] = &[text("address"), text("username"), text("password")];
+const SQUID: &[FieldMapping] = &[text("address"), text("username"), text("password")];
 
-const STATSD: &[Field] = &[
+const STATSD: &[FieldMapping] = &[
     text("listen_udp").default(":9125"),
     text("listen_tcp").default(":9125"),
     text("listen_unixgram"),

@@ -2,11 +2,11 @@
 
 use super::{defaults, exporters, own_or_global};
 use crate::{
-    body::{Block, Body, label},
+    body::{BlockBody, GeneratedBlock, label},
     prometheus::{self, GeneratedComponents},
-    report::Level,
-    table::{Converter, Field, also, elsewhere, ignored},
-    yaml::{Content, Node},
+    report::DiagnosticLevel,
+    table::{Converter, FieldMapping, also, elsewhere, ignored},
+    yaml::{NodeContent, YamlNode},
 };
 
 /// The receiver for the series of all integrations.
@@ -25,7 +25,7 @@ const COMMON: [&str; 6] = [
 ];
 
 /// Scrape settings that every integration accepts.
-const SCRAPE: &[Field] = &[
+const SCRAPE: &[FieldMapping] = &[
     elsewhere("enabled"),
     elsewhere("instance"),
     elsewhere("scrape_interval"),
@@ -40,8 +40,8 @@ const SCRAPE: &[Field] = &[
 ];
 
 /// Adds the enabled integrations and one shared remote write component.
-pub(super) fn convert(converter: &mut Converter, root: &Node, body: &mut Body) {
-    let nothing = Node::default();
+pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut BlockBody) {
+    let nothing = YamlNode::default();
     let section = root.get("integrations").unwrap_or(&nothing);
     let mut jobs = Vec::new();
     for entry in section
@@ -52,7 +52,7 @@ pub(super) fn convert(converter: &mut Converter, root: &Node, body: &mut Body) {
         let (name, settings) = (entry.key.as_str(), &entry.value);
         if settings.text_of("enabled") == "false" {
             converter.report.add(
-                Level::Info,
+                DiagnosticLevel::Info,
                 entry.line,
                 format!("`{name}` is ignored: it is disabled"),
             );
@@ -72,9 +72,13 @@ pub(super) fn convert(converter: &mut Converter, root: &Node, body: &mut Body) {
         let job_name = format!("integrations/{name}");
         let label = label(&job_name);
         let known = converter.convert(&[also(SCRAPE), also(fields)], settings);
-        body.push(Block::new(component, &label, known.without_empty_blocks()));
+        body.push(GeneratedBlock::new(
+            component,
+            &label,
+            known.without_empty_blocks(),
+        ));
         let job = job(section, settings, &job_name);
-        let whole = Node::map(job.line, [("global".to_owned(), defaults(root))]);
+        let whole = YamlNode::map(job.line, [("global".to_owned(), defaults(root))]);
         let mut parts = GeneratedComponents::default();
         let targets = vec![format!("{component}.{label}.targets")];
         let job = prometheus::inherit(&whole, &job);
@@ -92,12 +96,15 @@ pub(super) fn convert(converter: &mut Converter, root: &Node, body: &mut Body) {
         let write = section.get("prometheus_remote_write").cloned();
         let write = write.or_else(|| own_or_global(root, "metrics", &nothing, "remote_write"));
         let line = first.line;
-        let content = Content::List(jobs);
-        let whole = Node::map(
+        let content = NodeContent::List(jobs);
+        let whole = YamlNode::map(
             line,
             [
                 ("global".to_owned(), defaults(root)),
-                ("scrape_configs".to_owned(), Some(Node { line, content })),
+                (
+                    "scrape_configs".to_owned(),
+                    Some(YamlNode { line, content }),
+                ),
                 ("remote_write".to_owned(), write),
             ],
         );
@@ -106,12 +113,12 @@ pub(super) fn convert(converter: &mut Converter, root: &Node, body: &mut Body) {
 }
 
 /// Builds the Prometheus scrape job for an integration.
-fn job(section: &Node, settings: &Node, name: &str) -> Node {
+fn job(section: &YamlNode, settings: &YamlNode, name: &str) -> YamlNode {
     let line = settings.line;
     let own = |key: &str| (key.to_owned(), settings.get(key).cloned());
     let rule = |target: &str, replacement: &str| {
-        let text = |key: &str, text: &str| (key.to_owned(), Some(Node::of(line, text)));
-        Node::map(
+        let text = |key: &str, text: &str| (key.to_owned(), Some(YamlNode::of(line, text)));
+        YamlNode::map(
             line,
             [
                 text("target_label", target),
@@ -121,26 +128,29 @@ fn job(section: &Node, settings: &Node, name: &str) -> Node {
     };
     let mut rules = settings
         .get("relabel_configs")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default()
         .to_vec();
     let names_job = rules
         .iter()
         .any(|rule| rule.text_of("target_label") == "job");
-    if let Some(instance) = settings.get("instance").and_then(Node::text) {
+    if let Some(instance) = settings.get("instance").and_then(YamlNode::text) {
         rules.push(rule("instance", instance));
     }
     if !names_job {
         rules.push(rule("job", name));
     }
-    let content = Content::List(rules);
-    Node::map(
+    let content = NodeContent::List(rules);
+    YamlNode::map(
         line,
         [
-            ("job_name".to_owned(), Some(Node::of(line, name))),
+            ("job_name".to_owned(), Some(YamlNode::of(line, name))),
             own("scrape_interval"),
             own("scrape_timeout"),
-            ("relabel_configs".to_owned(), Some(Node { line, content })),
+            (
+                "relabel_configs".to_owned(),
+                Some(YamlNode { line, content }),
+            ),
             own("metric_relabel_configs"),
             (
                 "tls_config".to_owned(),

@@ -4,11 +4,11 @@ use super::{instances, own_or_global};
 use crate::{
     body::label,
     discovery::numbered,
-    table::{Converter, Field, by_hand, elsewhere, unsupported},
-    yaml::{Content, Entry, Node},
+    table::{Converter, FieldMapping, by_hand, elsewhere, unsupported},
+    yaml::{MapEntry, NodeContent, YamlNode},
 };
 
-const TRACES: &[Field] = &[
+const TRACES: &[FieldMapping] = &[
     elsewhere("name"),
     elsewhere("receivers"),
     elsewhere("remote_write"),
@@ -32,7 +32,7 @@ const TRACES: &[Field] = &[
     ),
 ];
 
-const WRITE: &[Field] = &[
+const WRITE: &[FieldMapping] = &[
     elsewhere("endpoint"),
     elsewhere("protocol"),
     elsewhere("compression"),
@@ -50,7 +50,7 @@ const WRITE: &[Field] = &[
     ),
 ];
 
-const SPANMETRICS: &[Field] = &[
+const SPANMETRICS: &[FieldMapping] = &[
     elsewhere("latency_histogram_buckets"),
     elsewhere("dimensions"),
     elsewhere("dimensions_cache_size"),
@@ -65,7 +65,7 @@ const SPANMETRICS: &[Field] = &[
     ),
 ];
 
-const BALANCING: &[Field] = &[
+const BALANCING: &[FieldMapping] = &[
     elsewhere("exporter"),
     elsewhere("resolver"),
     elsewhere("receiver_port"),
@@ -98,16 +98,20 @@ struct CollectorConfig {
     pipelines: Vec<Named>,
 }
 
-type Named = (String, Option<Node>);
+type Named = (String, Option<YamlNode>);
 
 /// Builds the Collector configuration.
-pub(super) fn collector(converter: &mut Converter, root: &Node, instance: &Node) -> Node {
+pub(super) fn collector(
+    converter: &mut Converter,
+    root: &YamlNode,
+    instance: &YamlNode,
+) -> YamlNode {
     converter.convert(TRACES, instance);
     let mut collector = CollectorConfig {
         line: instance.line,
         ..CollectorConfig::default()
     };
-    let receivers = instance.get("receivers").map(Node::entries);
+    let receivers = instance.get("receivers").map(YamlNode::entries);
     for receiver in receivers.unwrap_or_default() {
         let settings = Some(open(receiver));
         collector.receivers.push((receiver.key.clone(), settings));
@@ -158,23 +162,23 @@ fn ids(parts: &[Named]) -> Vec<String> {
 }
 
 /// Wraps a value in nested single-key maps.
-fn within(line: usize, keys: &[&str], value: Node) -> Node {
-    let around = |value, key: &&str| Node::map(line, [((*key).to_owned(), Some(value))]);
+fn within(line: usize, keys: &[&str], value: YamlNode) -> YamlNode {
+    let around = |value, key: &&str| YamlNode::map(line, [((*key).to_owned(), Some(value))]);
     keys.iter().rev().fold(value, around)
 }
 
 /// Returns a receiver with the Agent's default listen addresses filled in.
-fn open(receiver: &Entry) -> Node {
+fn open(receiver: &MapEntry) -> YamlNode {
     let (kind, _) = receiver.key.split_once('/').unwrap_or((&receiver.key, ""));
-    let at = |settings: &Node, port: &str| {
+    let at = |settings: &YamlNode, port: &str| {
         let (line, key) = (receiver.line, "endpoint".to_owned());
         let mut settings = if settings.is_null() {
-            Node::empty(line)
+            YamlNode::empty(line)
         } else {
             settings.clone()
         };
-        let value = Node::of(line, &format!("0.0.0.0:{port}"));
-        settings.inherit(Entry { key, line, value });
+        let value = YamlNode::of(line, &format!("0.0.0.0:{port}"));
+        settings.inherit(MapEntry { key, line, value });
         settings
     };
     if kind == "zipkin" {
@@ -190,9 +194,9 @@ fn open(receiver: &Entry) -> Node {
             let settings = settings.unwrap_or_else(|| protocol.value.clone());
             (protocol.key.clone(), Some(settings))
         });
-        let value = Node::map(protocols.line, opened);
+        let value = YamlNode::map(protocols.line, opened);
         settings.remove("protocols");
-        settings.inherit(Entry {
+        settings.inherit(MapEntry {
             value,
             ..protocols.clone()
         });
@@ -200,7 +204,7 @@ fn open(receiver: &Entry) -> Node {
     settings
 }
 
-fn processor(instance: &Node, id: &str) -> Option<Node> {
+fn processor(instance: &YamlNode, id: &str) -> Option<YamlNode> {
     if id == "prom_sd" {
         let jobs = instance.get("scrape_configs")?;
         let own = |key: &str| instance.get(key).cloned();
@@ -212,21 +216,21 @@ fn processor(instance: &Node, id: &str) -> Option<Node> {
                 own("prom_sd_pod_associations"),
             ),
         ];
-        return Some(Node::map(jobs.line, settings));
+        return Some(YamlNode::map(jobs.line, settings));
     }
     let mut processor = instance.get(id)?.clone();
     if id == "tail_sampling" {
         // The Agent's default wait is shorter than the Collector's.
         let (line, key) = (processor.line, "decision_wait".to_owned());
-        let value = Node::of(line, "5s");
-        processor.inherit(Entry { key, line, value });
+        let value = YamlNode::of(line, "5s");
+        processor.inherit(MapEntry { key, line, value });
         name_policies(&mut processor);
     }
     Some(processor)
 }
 
 /// Names unnamed policies, as the Agent does.
-fn name_policies(processor: &mut Node) {
+fn name_policies(processor: &mut YamlNode) {
     let Some(policies) = processor.entry("policies").cloned() else {
         return;
     };
@@ -234,27 +238,27 @@ fn name_policies(processor: &mut Node) {
     let named = named.map(|(at, policy)| {
         let mut policy = policy.clone();
         let (line, key) = (policy.line, "name".to_owned());
-        let value = Node::of(line, &format!("{}/{at}", policy.text_of("type")));
-        policy.inherit(Entry { key, line, value });
+        let value = YamlNode::of(line, &format!("{}/{at}", policy.text_of("type")));
+        policy.inherit(MapEntry { key, line, value });
         policy
     });
-    let content = Content::List(named.collect());
-    let value = Node {
+    let content = NodeContent::List(named.collect());
+    let value = YamlNode {
         line: policies.line,
         content,
     };
     processor.remove("policies");
-    processor.inherit(Entry { value, ..policies });
+    processor.inherit(MapEntry { value, ..policies });
 }
 
 // === impl Collector ===
 
 impl CollectorConfig {
-    fn list(&self, texts: &[String]) -> Node {
+    fn list(&self, texts: &[String]) -> YamlNode {
         let line = self.line;
-        let texts = texts.iter().map(|text| Node::of(line, text));
-        let content = Content::List(texts.collect());
-        Node { line, content }
+        let texts = texts.iter().map(|text| YamlNode::of(line, text));
+        let content = NodeContent::List(texts.collect());
+        YamlNode { line, content }
     }
 
     fn pipeline(&mut self, id: &str, receivers: &[String], processors: &[String], to: &[String]) {
@@ -263,13 +267,13 @@ impl CollectorConfig {
             ("processors".to_owned(), Some(self.list(processors))),
             ("exporters".to_owned(), Some(self.list(to))),
         ];
-        let pipeline = Node::map(self.line, parts);
+        let pipeline = YamlNode::map(self.line, parts);
         self.pipelines.push((id.to_owned(), Some(pipeline)));
     }
 
     /// Adds the exporters for `remote_write`.
-    fn writes(&mut self, converter: &mut Converter, instance: &Node) -> Vec<String> {
-        let writes = instance.get("remote_write").map(Node::elements);
+    fn writes(&mut self, converter: &mut Converter, instance: &YamlNode) -> Vec<String> {
+        let writes = instance.get("remote_write").map(YamlNode::elements);
         let mut exporters = Vec::new();
         for (at, write) in writes.unwrap_or_default().iter().enumerate() {
             converter.convert(WRITE, write);
@@ -287,28 +291,28 @@ impl CollectorConfig {
     }
 
     /// Builds an exporter. Its credentials become an extension with this ID.
-    fn exporter(&mut self, write: &Node, id: &str) -> Node {
+    fn exporter(&mut self, write: &YamlNode, id: &str) -> YamlNode {
         let line = write.line;
         let own = |key: &str| (key.to_owned(), write.get(key).cloned());
         let mut tls = write
             .get("tls_config")
             .cloned()
-            .unwrap_or(Node::empty(line));
+            .unwrap_or(YamlNode::empty(line));
         for key in ["insecure", "insecure_skip_verify"] {
             let entry = write.entry(key).cloned();
             entry.into_iter().for_each(|entry| tls.inherit(entry));
         }
         let credentials = write.get("basic_auth").cloned();
         let auth = credentials.is_some().then(|| {
-            let authenticator = ("authenticator".to_owned(), Some(Node::of(line, id)));
-            Node::map(line, [authenticator])
+            let authenticator = ("authenticator".to_owned(), Some(YamlNode::of(line, id)));
+            YamlNode::map(line, [authenticator])
         });
         if let Some(credentials) = credentials {
             let client = ("client_auth".to_owned(), Some(credentials));
-            let extension = Node::map(line, [client]);
+            let extension = YamlNode::map(line, [client]);
             self.extensions.push((id.to_owned(), Some(extension)));
         }
-        Node::map(
+        YamlNode::map(
             line,
             [
                 own("endpoint"),
@@ -326,17 +330,17 @@ impl CollectorConfig {
     }
 
     /// Adds the load-balancing exporter and the receiver for the spans that it routes.
-    fn balance(&mut self, converter: &mut Converter, balancing: &Node, name: &str) -> String {
+    fn balance(&mut self, converter: &mut Converter, balancing: &YamlNode, name: &str) -> String {
         converter.convert(BALANCING, balancing);
         let line = balancing.line;
-        let nothing = Node::empty(line);
+        let nothing = YamlNode::empty(line);
         let client = balancing.get("exporter").unwrap_or(&nothing);
         converter.convert(WRITE, client);
         let mut client = self.exporter(client, &format!("basicauth/{name}_balanced"));
         // Traffic between nodes is uncompressed by default.
-        let (key, value) = ("compression".to_owned(), Node::of(line, "none"));
-        client.inherit(Entry { key, line, value });
-        let kinds = balancing.get("resolver").map(Node::entries);
+        let (key, value) = ("compression".to_owned(), YamlNode::of(line, "none"));
+        client.inherit(MapEntry { key, line, value });
+        let kinds = balancing.get("resolver").map(YamlNode::entries);
         let kinds = kinds.unwrap_or_default().iter().map(|kind| {
             let id = match kind.key.as_str() {
                 "kubernetes" => "k8s",
@@ -344,7 +348,7 @@ impl CollectorConfig {
             };
             (id.to_owned(), Some(kind.value.clone()))
         });
-        let resolver = Node::map(line, kinds);
+        let resolver = YamlNode::map(line, kinds);
         let exporter = [
             ("protocol".to_owned(), Some(within(line, &["otlp"], client))),
             ("resolver".to_owned(), Some(resolver)),
@@ -353,14 +357,14 @@ impl CollectorConfig {
                 balancing.get("routing_key").cloned(),
             ),
         ];
-        let exporter = Node::map(line, exporter);
+        let exporter = YamlNode::map(line, exporter);
         self.exporters
             .push(("loadbalancing".to_owned(), Some(exporter)));
         let port = match balancing.text_of("receiver_port") {
             "" => "4318",
             port => port,
         };
-        let endpoint = Node::of(line, &format!("0.0.0.0:{port}"));
+        let endpoint = YamlNode::of(line, &format!("0.0.0.0:{port}"));
         let receiver = within(line, &["protocols", "grpc", "endpoint"], endpoint);
         let id = "otlp/balanced".to_owned();
         self.receivers.push((id.clone(), Some(receiver)));
@@ -371,8 +375,8 @@ impl CollectorConfig {
     fn spanmetrics(
         &mut self,
         converter: &mut Converter,
-        root: &Node,
-        settings: &Node,
+        root: &YamlNode,
+        settings: &YamlNode,
     ) -> Option<String> {
         converter.convert(SPANMETRICS, settings);
         let line = settings.line;
@@ -394,29 +398,32 @@ impl CollectorConfig {
             ("receivers".to_owned(), Some(self.list(&[receiver]))),
             own("const_labels"),
         ];
-        let exporter = Node::map(line, exporter);
+        let exporter = YamlNode::map(line, exporter);
         let buckets = [(
             "buckets".to_owned(),
             settings.get("latency_histogram_buckets").cloned(),
         )];
-        let histogram = within(line, &["explicit"], Node::map(line, buckets));
+        let histogram = within(line, &["explicit"], YamlNode::map(line, buckets));
         let namespace = match settings.text_of("namespace") {
             "" => "traces_spanmetrics".to_owned(),
             own => format!("{own}_traces_spanmetrics"),
         };
-        let mut connector = Node::map(
+        let mut connector = YamlNode::map(
             line,
             [
                 ("histogram".to_owned(), Some(histogram)),
-                ("namespace".to_owned(), Some(Node::of(line, &namespace))),
+                ("namespace".to_owned(), Some(YamlNode::of(line, &namespace))),
                 own("dimensions"),
                 own("dimensions_cache_size"),
                 own("aggregation_temporality"),
                 own("metrics_flush_interval"),
             ],
         );
-        let (key, value) = ("metrics_flush_interval".to_owned(), Node::of(line, "15s"));
-        connector.inherit(Entry { key, line, value });
+        let (key, value) = (
+            "metrics_flush_interval".to_owned(),
+            YamlNode::of(line, "15s"),
+        );
+        connector.inherit(MapEntry { key, line, value });
         let (id, to) = ("spanmetrics".to_owned(), "metrics_instance".to_owned());
         self.connectors.push((id.clone(), Some(connector)));
         self.exporters.push((to.clone(), Some(exporter)));
@@ -428,8 +435,8 @@ impl CollectorConfig {
     fn automatic_logging(
         &mut self,
         converter: &mut Converter,
-        root: &Node,
-        settings: &Node,
+        root: &YamlNode,
+        settings: &YamlNode,
     ) -> Option<String> {
         let line = settings.line;
         let mut receivers = Vec::new();
@@ -443,7 +450,7 @@ impl CollectorConfig {
                 .find(|logs| logs.text_of("name") == name);
             let clients = logs.and_then(|logs| own_or_global(root, "logs", logs, "clients"));
             let prefix = label(&format!("logs_{name}"));
-            let clients = clients.as_ref().map(Node::elements).unwrap_or_default();
+            let clients = clients.as_ref().map(YamlNode::elements).unwrap_or_default();
             receivers.extend(
                 (0..clients.len())
                     .map(|at| format!("loki.write.{}.receiver", numbered(&prefix, at))),
@@ -462,46 +469,46 @@ impl CollectorConfig {
             ("", old) => old,
             (tag, _) => tag,
         };
-        let labels = settings.get("labels").map(Node::elements);
-        let labels = labels.unwrap_or_default().iter().filter_map(Node::text);
+        let labels = settings.get("labels").map(YamlNode::elements);
+        let labels = labels.unwrap_or_default().iter().filter_map(YamlNode::text);
         let labels: Vec<&str> = std::iter::once(tag).chain(labels).collect();
         let hints = [
             ("loki.attribute.labels", labels.join(",")),
             ("loki.format", "raw".to_owned()),
         ];
         let hints = hints.map(|(key, value)| {
-            let text = |key: &str, text: &str| (key.to_owned(), Some(Node::of(line, text)));
+            let text = |key: &str, text: &str| (key.to_owned(), Some(YamlNode::of(line, text)));
             let hint = [
                 text("key", key),
                 text("value", &value),
                 text("action", "insert"),
             ];
-            Node::map(line, hint)
+            YamlNode::map(line, hint)
         });
-        let content = Content::List(hints.into());
-        let hints = [("actions".to_owned(), Some(Node { line, content }))];
+        let content = NodeContent::List(hints.into());
+        let hints = [("actions".to_owned(), Some(YamlNode { line, content }))];
         let exporter = [("receivers".to_owned(), Some(self.list(&receivers)))];
         let [id, through, to] = ["automatic_logging", "attributes/lines", "logs_instance"];
         self.connectors
             .push((id.to_owned(), Some(settings.clone())));
         self.processors
-            .push((through.to_owned(), Some(Node::map(line, hints))));
+            .push((through.to_owned(), Some(YamlNode::map(line, hints))));
         self.exporters
-            .push((to.to_owned(), Some(Node::map(line, exporter))));
+            .push((to.to_owned(), Some(YamlNode::map(line, exporter))));
         let [id, through, to] = [id, through, to].map(str::to_owned);
         self.pipeline("logs", std::slice::from_ref(&id), &[through], &[to]);
         Some(id)
     }
 
-    fn into_node(self) -> Node {
+    fn into_node(self) -> YamlNode {
         let line = self.line;
         let extensions = self.list(&ids(&self.extensions));
-        let section = |key: &str, parts| (key.to_owned(), Some(Node::map(line, parts)));
+        let section = |key: &str, parts| (key.to_owned(), Some(YamlNode::map(line, parts)));
         let service = [
             section("pipelines", self.pipelines),
             ("extensions".to_owned(), Some(extensions)),
         ];
-        Node::map(
+        YamlNode::map(
             line,
             [
                 section("receivers", self.receivers),
@@ -509,7 +516,7 @@ impl CollectorConfig {
                 section("exporters", self.exporters),
                 section("connectors", self.connectors),
                 section("extensions", self.extensions),
-                ("service".to_owned(), Some(Node::map(line, service))),
+                ("service".to_owned(), Some(YamlNode::map(line, service))),
             ],
         )
     }

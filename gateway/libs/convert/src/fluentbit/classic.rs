@@ -1,6 +1,6 @@
 //! Parses Fluent Bit's classic format into the same tree as its YAML format.
 
-use crate::yaml::{Content, Entry, Node, SyntaxError};
+use crate::yaml::{MapEntry, NodeContent, SyntaxError, YamlNode};
 
 /// The classic sections and their paths in the YAML format.
 const SECTIONS: &[(&str, &str, &str)] = &[
@@ -23,9 +23,9 @@ pub(crate) fn is(text: &str) -> bool {
 }
 
 /// Parses a file. Commands such as `@INCLUDE` become top-level keys.
-pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
-    let mut root = Node::empty(1);
-    let mut section: Option<(&(&str, &str, &str), Node)> = None;
+pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
+    let mut root = YamlNode::empty(1);
+    let mut section: Option<(&(&str, &str, &str), YamlNode)> = None;
     for (at, whole) in text.lines().enumerate() {
         let (number, line) = (at + 1, whole.trim());
         if line.is_empty() || line.starts_with('#') {
@@ -47,7 +47,7 @@ pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
             let name = name.trim().to_lowercase();
             let known = SECTIONS.iter().find(|(known, ..)| *known == name);
             let known = known.ok_or_else(|| SyntaxError::new(number, "unknown section"))?;
-            section = Some((known, Node::empty(number)));
+            section = Some((known, YamlNode::empty(number)));
         } else {
             let Some((_, settings)) = &mut section else {
                 return Err(SyntaxError::new(
@@ -68,36 +68,36 @@ fn pair(line: &str) -> (&str, &str) {
     (name, value.trim())
 }
 
-fn scalar(line: usize, text: &str) -> Node {
+fn scalar(line: usize, text: &str) -> YamlNode {
     let (text, plain) = (text.to_owned(), true);
-    let content = Content::Scalar { text, plain };
-    Node { line, content }
+    let content = NodeContent::Scalar { text, plain };
+    YamlNode { line, content }
 }
 
 /// Adds a key. A repeated key becomes a list.
-fn push(map: &mut Node, line: usize, key: &str, value: &str) {
+fn push(map: &mut YamlNode, line: usize, key: &str, value: &str) {
     let value = scalar(line, value);
-    let Content::Map(entries) = &mut map.content else {
+    let NodeContent::Map(entries) = &mut map.content else {
         return;
     };
     match entries.iter_mut().find(|entry| entry.key == key) {
         Some(entry) => match &mut entry.value.content {
-            Content::List(values) => values.push(value),
+            NodeContent::List(values) => values.push(value),
             _ => {
                 let first = std::mem::take(&mut entry.value);
                 entry.value.line = first.line;
-                entry.value.content = Content::List(vec![first, value]);
+                entry.value.content = NodeContent::List(vec![first, value]);
             }
         },
         None => {
             let key = key.to_owned();
-            entries.push(Entry { key, line, value });
+            entries.push(MapEntry { key, line, value });
         }
     }
 }
 
 /// Inserts a section at its YAML path.
-fn finish(root: &mut Node, section: Option<(&(&str, &str, &str), Node)>) {
+fn finish(root: &mut YamlNode, section: Option<(&(&str, &str, &str), YamlNode)>) {
     let Some(((name, parent, key), settings)) = section else {
         return;
     };
@@ -105,9 +105,9 @@ fn finish(root: &mut Node, section: Option<(&(&str, &str, &str), Node)>) {
     let map = match *parent {
         "" => root,
         parent => {
-            let (key, value) = (parent.to_owned(), Node::empty(line));
-            root.inherit(Entry { key, line, value });
-            let Content::Map(entries) = &mut root.content else {
+            let (key, value) = (parent.to_owned(), YamlNode::empty(line));
+            root.inherit(MapEntry { key, line, value });
+            let NodeContent::Map(entries) = &mut root.content else {
                 return;
             };
             match entries.iter_mut().find(|entry| entry.key == *parent) {
@@ -116,24 +116,24 @@ fn finish(root: &mut Node, section: Option<(&(&str, &str, &str), Node)>) {
             }
         }
     };
-    let Content::Map(entries) = &mut map.content else {
+    let NodeContent::Map(entries) = &mut map.content else {
         return;
     };
     if *name == "service" {
         let (key, value) = ((*key).to_owned(), settings);
-        map.inherit(Entry { key, line, value });
+        map.inherit(MapEntry { key, line, value });
         return;
     }
     match entries.iter_mut().find(|entry| entry.key == *key) {
         Some(entry) => {
-            if let Content::List(sections) = &mut entry.value.content {
+            if let NodeContent::List(sections) = &mut entry.value.content {
                 sections.push(settings);
             }
         }
         None => {
-            let content = Content::List(vec![settings]);
-            let (key, value) = ((*key).to_owned(), Node { line, content });
-            entries.push(Entry { key, line, value });
+            let content = NodeContent::List(vec![settings]);
+            let (key, value) = ((*key).to_owned(), YamlNode { line, content });
+            entries.push(MapEntry { key, line, value });
         }
     }
 }

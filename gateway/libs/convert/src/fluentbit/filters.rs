@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::{Pipeline, convert_settings, is_line, is_on, path, records};
+use super::{FluentBitPipeline, convert_settings, is_line, is_on, path, records};
 use crate::{
-    body::{Body, quote},
+    body::{BlockBody, quote},
     events::{self, labels, name},
-    report::Level,
-    table::{Converter, Field, elsewhere, ignored, sorted_object, unsupported},
+    report::DiagnosticLevel,
+    table::{Converter, FieldMapping, elsewhere, ignored, sorted_object, unsupported},
     timestamp,
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 /// Alternatives for common filters that have no equivalent.
@@ -31,7 +31,7 @@ const ALTERNATIVES: &[(&str, &str)] = &[
 ];
 
 /// Whether a filter with this plugin name matches a tag.
-pub(super) fn has(pipeline: &Pipeline<'_>, plugin: &str, tag: &str) -> bool {
+pub(super) fn has(pipeline: &FluentBitPipeline<'_>, plugin: &str, tag: &str) -> bool {
     let filters = &mut pipeline.filters.iter();
     filters.any(|filter| filter.plugin == plugin && filter.matches(tag))
 }
@@ -39,7 +39,7 @@ pub(super) fn has(pipeline: &Pipeline<'_>, plugin: &str, tag: &str) -> bool {
 const COPIES: [&str; 4] = ["rename", "hard_rename", "copy", "hard_copy"];
 
 /// Collects the fields that a filter uses.
-pub(super) fn reads(settings: &Node, read: &mut BTreeSet<String>) {
+pub(super) fn reads(settings: &YamlNode, read: &mut BTreeSet<String>) {
     let keys = ["regex", "exclude"].into_iter().chain(COPIES);
     let rules = keys.flat_map(|key| elements(settings, key));
     read.extend(
@@ -50,7 +50,7 @@ pub(super) fn reads(settings: &Node, read: &mut BTreeSet<String>) {
 }
 
 /// Warns about filters that match no input.
-pub(super) fn unused(pipeline: &Pipeline<'_>, converter: &mut Converter) {
+pub(super) fn unused(pipeline: &FluentBitPipeline<'_>, converter: &mut Converter) {
     for filter in &pipeline.filters {
         let inputs = &mut pipeline.inputs.iter();
         if !inputs.any(|input| filter.matches(&input.tag())) {
@@ -65,11 +65,11 @@ pub(super) fn unused(pipeline: &Pipeline<'_>, converter: &mut Converter) {
 
 /// Adds the stages of all filters that match an input.
 pub(super) fn stages(
-    pipeline: &Pipeline<'_>,
+    pipeline: &FluentBitPipeline<'_>,
     converter: &mut Converter,
-    input: &Node,
+    input: &YamlNode,
     tag: &str,
-    stages: &mut Body,
+    stages: &mut BlockBody,
 ) {
     let is_parsed = records::keys(pipeline, input, tag).is_none();
     // The key that holds the unmodified line, if there is one.
@@ -91,7 +91,9 @@ pub(super) fn stages(
             "throttle" => throttle(converter, settings, stages),
             "stdout" => {
                 let message = "the `stdout` filter is ignored: use live debugging or `corten tap`";
-                converter.report.add(Level::Info, settings.line, message);
+                converter
+                    .report
+                    .add(DiagnosticLevel::Info, settings.line, message);
             }
             plugin => {
                 let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == plugin);
@@ -110,14 +112,17 @@ pub(super) fn stages(
 }
 
 /// Splits a setting such as `log ^$` into its key and value.
-pub(super) fn pair(node: &Node) -> (&str, &str) {
+pub(super) fn pair(node: &YamlNode) -> (&str, &str) {
     let text = node.text().unwrap_or_default().trim();
     let (key, value) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
     (key, value.trim())
 }
 
-pub(super) fn elements<'a>(settings: &'a Node, key: &str) -> &'a [Node] {
-    settings.get(key).map(Node::elements).unwrap_or_default()
+pub(super) fn elements<'a>(settings: &'a YamlNode, key: &str) -> &'a [YamlNode] {
+    settings
+        .get(key)
+        .map(YamlNode::elements)
+        .unwrap_or_default()
 }
 
 /// Returns a template expression for a field's string value.
@@ -130,13 +135,13 @@ fn operand(path: &str) -> String {
 }
 
 fn grep(
-    pipeline: &Pipeline<'_>,
+    pipeline: &FluentBitPipeline<'_>,
     converter: &mut Converter,
-    settings: &Node,
+    settings: &YamlNode,
     line_key: Option<&str>,
-    stages: &mut Body,
+    stages: &mut BlockBody,
 ) {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("regex"),
         elsewhere("exclude"),
         elsewhere("logical_op"),
@@ -207,10 +212,10 @@ fn grep(
 
 /// Converts `merge_log`. Pod discovery is handled by the input.
 fn kubernetes(
-    pipeline: &Pipeline<'_>,
+    pipeline: &FluentBitPipeline<'_>,
     converter: &mut Converter,
-    settings: &Node,
-    stages: &mut Body,
+    settings: &YamlNode,
+    stages: &mut BlockBody,
 ) {
     let own = [
         "merge_log",
@@ -238,7 +243,7 @@ fn kubernetes(
 }
 
 /// Adds a stage that extracts the used fields from a JSON line.
-fn json(pipeline: &Pipeline<'_>, stages: &mut Body) {
+fn json(pipeline: &FluentBitPipeline<'_>, stages: &mut BlockBody) {
     let of_line = |path: &&String| {
         !path.starts_with("kubernetes.") && !matches!(path.as_str(), "stream" | "hostname")
     };
@@ -249,7 +254,7 @@ fn json(pipeline: &Pipeline<'_>, stages: &mut Body) {
     let found = paths
         .iter()
         .map(|path| (name(path), quote(&events::json_path(path))));
-    let mut stage = Body::default();
+    let mut stage = BlockBody::default();
     stage.set("expressions", sorted_object(found.collect()));
     stages.block("stage.json", stage);
     let names: Vec<_> = paths.iter().map(|path| name(path)).collect();
@@ -257,13 +262,13 @@ fn json(pipeline: &Pipeline<'_>, stages: &mut Body) {
 }
 
 fn modify(
-    pipeline: &Pipeline<'_>,
+    pipeline: &FluentBitPipeline<'_>,
     converter: &mut Converter,
-    settings: &Node,
+    settings: &YamlNode,
     is_parsed: bool,
-    stages: &mut Body,
+    stages: &mut BlockBody,
 ) {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("record"),
         elsewhere("add"),
         elsewhere("set"),
@@ -330,8 +335,13 @@ fn modify(
     }
 }
 
-fn parser(pipeline: &Pipeline<'_>, converter: &mut Converter, settings: &Node, stages: &mut Body) {
-    const FIELDS: &[Field] = &[
+fn parser(
+    pipeline: &FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    settings: &YamlNode,
+    stages: &mut BlockBody,
+) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("key_name"),
         elsewhere("parser"),
         ignored("preserve_key", "the line is not modified"),
@@ -349,7 +359,10 @@ fn parser(pipeline: &Pipeline<'_>, converter: &mut Converter, settings: &Node, s
         converter.report.error(settings.line, message);
         return;
     }
-    for name in elements(settings, "parser").iter().filter_map(Node::text) {
+    for name in elements(settings, "parser")
+        .iter()
+        .filter_map(YamlNode::text)
+    {
         parse(pipeline, converter, settings.line, name, stages);
     }
 }
@@ -361,13 +374,13 @@ pub(super) fn unknown_parser(converter: &mut Converter, line: usize) {
 }
 
 /// Looks up a parser that is defined in the file.
-fn find<'a>(pipeline: &Pipeline<'a>, name: &str) -> Option<&'a Node> {
+fn find<'a>(pipeline: &FluentBitPipeline<'a>, name: &str) -> Option<&'a YamlNode> {
     let mut parsers = pipeline.parsers.iter();
     parsers.find(|parser| parser.text_of("name").eq_ignore_ascii_case(name))
 }
 
 /// Returns a parser's regular expression with Go's syntax for named groups.
-pub(super) fn pattern(pipeline: &Pipeline<'_>, name: &str) -> Option<String> {
+pub(super) fn pattern(pipeline: &FluentBitPipeline<'_>, name: &str) -> Option<String> {
     let regex = find(pipeline, name)?.get("regex")?.text()?;
     let regex = regex.trim_matches('/');
     let named = regex.replace("(?<", "(?P<");
@@ -377,19 +390,19 @@ pub(super) fn pattern(pipeline: &Pipeline<'_>, name: &str) -> Option<String> {
 
 /// Adds the stages of a parser.
 pub(super) fn parse(
-    pipeline: &Pipeline<'_>,
+    pipeline: &FluentBitPipeline<'_>,
     converter: &mut Converter,
     line: usize,
     name: &str,
-    stages: &mut Body,
+    stages: &mut BlockBody,
 ) {
     let own = find(pipeline, name);
     let format = own
         .map_or(name, |parser| parser.text_of("format"))
         .to_lowercase();
     match format.as_str() {
-        "cri" => stages.block("stage.cri", Body::default()),
-        "docker" => stages.block("stage.docker", Body::default()),
+        "cri" => stages.block("stage.cri", BlockBody::default()),
+        "docker" => stages.block("stage.docker", BlockBody::default()),
         "json" => json(pipeline, stages),
         "logfmt" => {
             let paths = pipeline
@@ -399,7 +412,7 @@ pub(super) fn parse(
             let paths: Vec<_> = paths.collect();
             if !paths.is_empty() {
                 let names: Vec<_> = paths.iter().map(|(name, _)| name.clone()).collect();
-                let mut stage = Body::default();
+                let mut stage = BlockBody::default();
                 stage.set("mapping", sorted_object(paths));
                 stages.block("stage.logfmt", stage);
                 labels(&names, stages);
@@ -407,7 +420,7 @@ pub(super) fn parse(
         }
         "regex" => match pattern(pipeline, name) {
             Some(pattern) => {
-                let mut stage = Body::default();
+                let mut stage = BlockBody::default();
                 stage.set("expression", quote(&pattern));
                 stages.block("stage.regex", stage);
                 let read = pipeline.read.iter().map(|path| events::name(path));
@@ -428,7 +441,7 @@ pub(super) fn parse(
 }
 
 /// Adds the stages that set the timestamp from a parsed field.
-fn time(converter: &mut Converter, parser: &Node, form: &str, stages: &mut Body) {
+fn time(converter: &mut Converter, parser: &YamlNode, form: &str, stages: &mut BlockBody) {
     let Some(format) = parser.entry("time_format") else {
         return;
     };
@@ -436,7 +449,11 @@ fn time(converter: &mut Converter, parser: &Node, form: &str, stages: &mut Body)
         "" => "time",
         key => key,
     };
-    let (source, mut stage, mut found) = (events::name(key), Body::default(), Body::default());
+    let (source, mut stage, mut found) = (
+        events::name(key),
+        BlockBody::default(),
+        BlockBody::default(),
+    );
     let is_read = parser.get("time_offset").is_none()
         && timestamp::stage(&source, format.value.text().unwrap_or_default(), &mut stage);
     if !is_read {
@@ -462,8 +479,8 @@ fn time(converter: &mut Converter, parser: &Node, form: &str, stages: &mut Body)
     stages.append(stage);
 }
 
-fn throttle(converter: &mut Converter, settings: &Node, stages: &mut Body) {
-    const FIELDS: &[Field] = &[
+fn throttle(converter: &mut Converter, settings: &YamlNode, stages: &mut BlockBody) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("rate"),
         elsewhere("interval"),
         ignored("window", "set `burst` of `stage.limit`"),
@@ -478,7 +495,7 @@ fn throttle(converter: &mut Converter, settings: &Node, stages: &mut Body) {
     };
     match (settings.text_of("rate").parse::<f64>(), interval) {
         (Ok(rate), Some(interval)) if interval > 0.0 => {
-            let mut stage = Body::default();
+            let mut stage = BlockBody::default();
             stage.set("rate", format!("{}", (rate / interval * 1e6).round() / 1e6));
             stage.set("burst", format!("{}", rate.ceil()));
             stage.set("drop", "true");

@@ -2,19 +2,19 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Pipeline, Plugin, convert_settings, filters, is_on};
+use super::{FluentBitPipeline, FluentBitPlugin, convert_settings, filters, is_on};
 use crate::{
-    body::{Block, Body, list, quote},
+    body::{BlockBody, GeneratedBlock, list, quote},
     events::{self, name},
-    table::{Converter, Field, elsewhere, ignored, moved, sorted_object, text, unsupported},
+    table::{Converter, FieldMapping, elsewhere, ignored, moved, sorted_object, text, unsupported},
     wiring::{self, DataModel},
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 /// An input plugin and its conversion function.
 type Input = (
     &'static str,
-    fn(&mut Pipeline<'_>, &mut Converter, &TaggedInput<'_>),
+    fn(&mut FluentBitPipeline<'_>, &mut Converter, &TaggedInput<'_>),
 );
 
 const INPUTS: &[Input] = &[
@@ -52,12 +52,12 @@ const ALTERNATIVES: &[(&str, &str)] = &[
 
 /// An input with its tag.
 struct TaggedInput<'a> {
-    settings: &'a Node,
+    settings: &'a YamlNode,
     key: String,
     tag: String,
 }
 
-pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
+pub(super) fn convert(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter) {
     let inputs: Vec<_> = pipeline.inputs.iter().map(TaggedInput::new).collect();
     for (at, source) in inputs.iter().enumerate() {
         let plugin = pipeline.inputs[at].plugin.clone();
@@ -79,7 +79,7 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
 // === impl Source ===
 
 impl<'a> TaggedInput<'a> {
-    fn new(part: &Plugin<'a>) -> Self {
+    fn new(part: &FluentBitPlugin<'a>) -> Self {
         let tag = part.tag();
         let (settings, key) = (part.settings, part.key.clone());
         Self { settings, key, tag }
@@ -88,12 +88,12 @@ impl<'a> TaggedInput<'a> {
 
 /// Adds a log source, followed by a `loki.process` if any filters apply.
 fn lines(
-    pipeline: &mut Pipeline<'_>,
+    pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
     component: &str,
-    mut body: Body,
-    mut stages: Body,
+    mut body: BlockBody,
+    mut stages: BlockBody,
 ) {
     filters::stages(
         pipeline,
@@ -103,7 +103,7 @@ fn lines(
         &mut stages,
     );
     let line = source.settings.line;
-    let mut last = Body::default();
+    let mut last = BlockBody::default();
     pipeline.forward(converter, line, &source.tag, DataModel::Lines, &mut last);
     if stages.is_empty() {
         body.append(last);
@@ -111,29 +111,29 @@ fn lines(
         stages.append(last);
         let receiver = format!("loki.process.{}.receiver", source.key);
         body.set("forward_to", list(&[receiver]));
-        let process = Block::new("loki.process", &source.key, stages);
+        let process = GeneratedBlock::new("loki.process", &source.key, stages);
         pipeline.wiring.transforms.push(process);
     }
     pipeline
         .wiring
         .sources
-        .push(Block::new(component, &source.key, body));
+        .push(GeneratedBlock::new(component, &source.key, body));
 }
 
 /// Adds a `loki.relabel` component and refers to its rules.
 fn relabel(
-    pipeline: &mut Pipeline<'_>,
+    pipeline: &mut FluentBitPipeline<'_>,
     source: &TaggedInput<'_>,
-    rules: Vec<Body>,
-    body: &mut Body,
+    rules: Vec<BlockBody>,
+    body: &mut BlockBody,
 ) {
     if !rules.is_empty() {
-        let mut relabel = Body::default();
+        let mut relabel = BlockBody::default();
         relabel.set("forward_to", "[]");
         rules
             .into_iter()
             .for_each(|rule| relabel.block("rule", rule));
-        let relabel = Block::new("loki.relabel", &source.key, relabel);
+        let relabel = GeneratedBlock::new("loki.relabel", &source.key, relabel);
         pipeline.wiring.sources.push(relabel);
         body.set(
             "relabel_rules",
@@ -142,9 +142,9 @@ fn relabel(
     }
 }
 
-fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
+fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
     const TEXT: &str = "files are identified by their content and read to the end after rotation";
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("path"),
         elsewhere("exclude_path"),
         elsewhere("path_key"),
@@ -190,7 +190,7 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedI
     convert_settings(converter, FIELDS, source.settings);
     converter.require(source.settings, "key", "log", "use the default key");
     let in_cluster = filters::has(pipeline, "kubernetes", &source.tag);
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     if in_cluster {
         pods(pipeline, converter, source, &mut body);
     } else {
@@ -202,7 +202,7 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedI
     if let Some(encoding) = source.settings.get("generic.encoding") {
         body.set("encoding", converter.text(encoding));
     }
-    let mut matching = Body::default();
+    let mut matching = BlockBody::default();
     matching.set("enabled", "true");
     if let Some(entry) = source
         .settings
@@ -221,17 +221,17 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedI
         }
     }
     body.block("file_match", matching);
-    let mut stages = Body::default();
+    let mut stages = BlockBody::default();
     parsers(pipeline, converter, source, &mut stages);
     // Container logs are always in the runtime's format.
     if in_cluster && stages.is_empty() {
         let message = "this input has no parser, but the result decodes the CRI format; set `multiline.parser` to `cri` or `docker`";
         converter.report.error(source.settings.line, message);
-        stages.block("stage.cri", Body::default());
+        stages.block("stage.cri", BlockBody::default());
     }
     let path_key = super::path(source.settings.text_of("path_key"));
     if pipeline.read.contains(&path_key) {
-        let mut stage = Body::default();
+        let mut stage = BlockBody::default();
         stage.set("source", quote(&name(&path_key)));
         stage.set("template", quote("{{ .filename }}"));
         stages.block("stage.template", stage);
@@ -298,15 +298,15 @@ pub(super) const POD_FIELDS: &[(&str, &str)] = &[
 
 /// With the `kubernetes` filter, discovers the log files and metadata through the Kubernetes API.
 fn pods(
-    pipeline: &mut Pipeline<'_>,
+    pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
-    body: &mut Body,
+    body: &mut BlockBody,
 ) {
     let one = |path: &&String| *path != super::outputs::ALL_LABELS;
     let mut rules = events::rules(pipeline.read.iter().filter(one), POD_FIELDS);
     if pipeline.read.contains(super::outputs::ALL_LABELS) {
-        let mut rule = Body::default();
+        let mut rule = BlockBody::default();
         rule.set("action", quote("labelmap"));
         rule.set("regex", quote("__meta_kubernetes_pod_label_(.+)"));
         rules.push(rule);
@@ -325,7 +325,7 @@ fn pods(
         &mut pipeline.wiring,
         &source.key,
         node,
-        Body::default(),
+        BlockBody::default(),
         rules,
     );
     body.set("targets", targets);
@@ -333,10 +333,10 @@ fn pods(
 
 /// Adds the stages for an input's own parsers.
 fn parsers(
-    pipeline: &Pipeline<'_>,
+    pipeline: &FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
-    stages: &mut Body,
+    stages: &mut BlockBody,
 ) {
     let settings = source.settings;
     let line = settings.line;
@@ -347,8 +347,8 @@ fn parsers(
             "" => {}
             // A node uses one of the two formats, and only very old nodes use Docker's.
             "docker" if names.contains(&"cri") => {}
-            "cri" => stages.block("stage.cri", Body::default()),
-            "docker" => stages.block("stage.docker", Body::default()),
+            "cri" => stages.block("stage.cri", BlockBody::default()),
+            "docker" => stages.block("stage.docker", BlockBody::default()),
             _ => {
                 let message = "this multiline parser is not converted: use `stage.multiline` with a \
                      `firstline` pattern";
@@ -361,7 +361,7 @@ fn parsers(
         parser = "";
         match filters::pattern(pipeline, settings.text_of("parser_firstline")) {
             Some(pattern) => {
-                let mut stage = Body::default();
+                let mut stage = BlockBody::default();
                 stage.set("firstline", quote(&pattern));
                 stages.block("stage.multiline", stage);
             }
@@ -373,8 +373,12 @@ fn parsers(
     }
 }
 
-fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
-    const FIELDS: &[Field] = &[
+fn journal(
+    pipeline: &mut FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    source: &TaggedInput<'_>,
+) {
+    const FIELDS: &[FieldMapping] = &[
         text("path"),
         elsewhere("systemd_filter"),
         elsewhere("systemd_filter_type"),
@@ -391,11 +395,14 @@ fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Tagg
         ),
     ];
     let mut body = convert_settings(converter, FIELDS, source.settings);
-    let filters = source.settings.get("systemd_filter").map(Node::elements);
+    let filters = source
+        .settings
+        .get("systemd_filter")
+        .map(YamlNode::elements);
     let filters: Vec<_> = filters
         .unwrap_or_default()
         .iter()
-        .filter_map(Node::text)
+        .filter_map(YamlNode::text)
         .collect();
     let field_of = |filter: &str| filter.split('=').next().map(ToOwned::to_owned);
     let fields: BTreeSet<_> = filters.iter().copied().map(field_of).collect();
@@ -454,12 +461,16 @@ fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Tagg
         source,
         "loki.source.journal",
         body,
-        Body::default(),
+        BlockBody::default(),
     );
 }
 
-fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
-    const FIELDS: &[Field] = &[
+fn syslog(
+    pipeline: &mut FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    source: &TaggedInput<'_>,
+) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("listen"),
         elsewhere("port"),
         elsewhere("mode"),
@@ -485,7 +496,7 @@ fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Tagge
         ("pri", "__syslog_message_severity"),
     ];
     convert_settings(converter, FIELDS, source.settings);
-    let mut listener = Body::default();
+    let mut listener = BlockBody::default();
     listener.set("address", address(converter, source.settings, "5140"));
     listener.set("use_incoming_timestamp", "true");
     match source.settings.text_of("mode").to_lowercase().as_str() {
@@ -496,7 +507,7 @@ fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Tagge
             converter.report.error(source.settings.line, message);
         }
     }
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     body.block("listener", listener);
     let rules = events::rules(&pipeline.read, META);
     relabel(pipeline, source, rules, &mut body);
@@ -506,12 +517,12 @@ fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Tagge
         source,
         "loki.source.syslog",
         body,
-        Body::default(),
+        BlockBody::default(),
     );
 }
 
 /// Returns an expression for an input's listen address.
-fn address(converter: &Converter, settings: &Node, port: &str) -> String {
+fn address(converter: &Converter, settings: &YamlNode, port: &str) -> String {
     let or = |key: &str, default: &str| match settings.text_of(key) {
         "" => default.to_owned(),
         text => text.to_owned(),
@@ -521,12 +532,12 @@ fn address(converter: &Converter, settings: &Node, port: &str) -> String {
 }
 
 fn kubernetes_events(
-    pipeline: &mut Pipeline<'_>,
+    pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
 ) {
     const ACCOUNT: &str = "the pod's service account is used; see the `client` block";
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("kube_namespace"),
         ignored("kube_url", ACCOUNT),
         ignored("kube_ca_file", ACCOUNT),
@@ -549,7 +560,7 @@ fn kubernetes_events(
         ignored("interval_nsec", "events are watched rather than polled"),
     ];
     convert_settings(converter, FIELDS, source.settings);
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     if let Some(namespace) = source.settings.get("kube_namespace") {
         body.set("namespaces", list(&[converter.text(namespace)]));
     }
@@ -560,22 +571,22 @@ fn kubernetes_events(
         source,
         component,
         body,
-        Body::default(),
+        BlockBody::default(),
     );
 }
 
 /// Adds an OTLP receiver with an output for each signal.
 fn telemetry(
-    pipeline: &mut Pipeline<'_>,
+    pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
     component: &str,
     signals: &[&'static str],
-    mut body: Body,
+    mut body: BlockBody,
 ) {
-    let mut output = Body::default();
+    let mut output = BlockBody::default();
     for &signal in signals {
-        let mut stages = Body::default();
+        let mut stages = BlockBody::default();
         if signal == "logs" {
             filters::stages(
                 pipeline,
@@ -599,9 +610,9 @@ fn telemetry(
             continue;
         }
         stages.set("forward_to", list(&receivers));
-        let process = Block::new("loki.process", &source.key, stages);
+        let process = GeneratedBlock::new("loki.process", &source.key, stages);
         pipeline.wiring.transforms.push(process);
-        let consumer = wiring::Consumer::new(DataModel::Lines, "loki.process", &source.key);
+        let consumer = wiring::DataConsumer::new(DataModel::Lines, "loki.process", &source.key);
         let receivers = pipeline
             .wiring
             .reach(DataModel::Signal(signal), &[consumer]);
@@ -611,10 +622,10 @@ fn telemetry(
     pipeline
         .wiring
         .sources
-        .push(Block::new(component, &source.key, body));
+        .push(GeneratedBlock::new(component, &source.key, body));
 }
 
-const SERVER: &[Field] = &[
+const SERVER: &[FieldMapping] = &[
     elsewhere("listen"),
     elsewhere("port"),
     elsewhere("host"),
@@ -638,11 +649,11 @@ const SERVER: &[Field] = &[
     unsupported("unix_path", "Unix sockets are not supported"),
 ];
 
-fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
+fn otlp(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
     convert_settings(converter, SERVER, source.settings);
-    let mut http = Body::default();
+    let mut http = BlockBody::default();
     http.set("endpoint", address(converter, source.settings, "4318"));
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     body.block("http", http);
     let signals = &["metrics", "logs", "traces"];
     telemetry(
@@ -655,7 +666,11 @@ fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedI
     );
 }
 
-fn forward(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
+fn forward(
+    pipeline: &mut FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    source: &TaggedInput<'_>,
+) {
     const COMPONENT: &str = "otelcol.receiver.fluentforward";
     if !(converter.exists)(COMPONENT) {
         let message = format!(
@@ -666,19 +681,19 @@ fn forward(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Tagg
         return;
     }
     convert_settings(converter, SERVER, source.settings);
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     body.set("endpoint", address(converter, source.settings, "24224"));
     telemetry(pipeline, converter, source, COMPONENT, &["logs"], body);
 }
 
 /// Adds a scrape of these targets.
 fn series(
-    pipeline: &mut Pipeline<'_>,
+    pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
     targets: String,
 ) {
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     body.set("targets", targets);
     let plugin = source.settings.text_of("name").to_lowercase();
     let interval = match (source.settings.text_of("scrape_interval"), plugin.as_str()) {
@@ -697,12 +712,16 @@ fn series(
     }
     let line = source.settings.line;
     pipeline.forward(converter, line, &source.tag, DataModel::Series, &mut body);
-    let scrape = Block::new("prometheus.scrape", &source.key, body);
+    let scrape = GeneratedBlock::new("prometheus.scrape", &source.key, body);
     pipeline.wiring.sources.push(scrape);
 }
 
-fn scrape(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
-    const FIELDS: &[Field] = &[
+fn scrape(
+    pipeline: &mut FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    source: &TaggedInput<'_>,
+) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("host"),
         elsewhere("port"),
         elsewhere("metrics_path"),
@@ -726,11 +745,15 @@ fn scrape(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Tagge
     }
 }
 
-fn node_exporter(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
+fn node_exporter(
+    pipeline: &mut FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    source: &TaggedInput<'_>,
+) {
     exporter(pipeline, converter, source, "prometheus.exporter.unix");
 }
 
-fn own(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
+fn own(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
     let message = "the metrics have different names in Corten; update the dashboards and alerts that use \
          them";
     converter.report.error(source.settings.line, message);
@@ -738,12 +761,12 @@ fn own(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &TaggedIn
 }
 
 fn exporter(
-    pipeline: &mut Pipeline<'_>,
+    pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
     component: &str,
 ) {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("scrape_interval"),
         elsewhere("path.procfs"),
         elsewhere("path.sysfs"),
@@ -758,7 +781,7 @@ fn exporter(
         ),
         ignored("scrape_on_start", "metrics are collected on each scrape"),
     ];
-    const PATHS: &[Field] = &[
+    const PATHS: &[FieldMapping] = &[
         text("path.procfs").named("procfs_path"),
         text("path.sysfs").named("sysfs_path"),
         text("path.rootfs").named("rootfs_path"),
@@ -768,7 +791,7 @@ fn exporter(
     pipeline
         .wiring
         .sources
-        .push(Block::new(component, &source.key, body));
+        .push(GeneratedBlock::new(component, &source.key, body));
     let targets = format!("{component}.{}.targets", source.key);
     series(pipeline, converter, source, targets);
 }

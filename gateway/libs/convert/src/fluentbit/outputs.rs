@@ -2,14 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::{Pipeline, Plugin, convert_settings, is_line, is_on, path, records};
+use super::{FluentBitPipeline, FluentBitPlugin, convert_settings, is_line, is_on, path, records};
 use crate::{
-    body::{Block, Body, quote},
+    body::{BlockBody, GeneratedBlock, quote},
     events::{self, label_name, name},
-    report::Level,
-    table::{Converter, Field, also, custom, elsewhere, ignored, sorted_object, text, unsupported},
-    wiring::{Consumer, DataModel},
-    yaml::Node,
+    report::DiagnosticLevel,
+    table::{
+        Converter, FieldMapping, also, custom, elsewhere, ignored, sorted_object, text, unsupported,
+    },
+    wiring::{DataConsumer, DataModel},
+    yaml::YamlNode,
 };
 
 /// The field path that stands for all pod labels.
@@ -38,7 +40,7 @@ const ALTERNATIVES: &[(&str, &str)] = &[
 ];
 
 /// Returns an output's consumer for this kind of data, or `None` if it has none.
-pub(super) fn consumer(output: &Plugin<'_>, form: DataModel) -> Option<Consumer> {
+pub(super) fn consumer(output: &FluentBitPlugin<'_>, form: DataModel) -> Option<DataConsumer> {
     let (form, component) = match (output.plugin.as_str(), form.describe()) {
         ("loki" | "grafana-loki", "logs") => (DataModel::Lines, "loki.process"),
         ("prometheus_remote_write", "metrics") => (DataModel::Series, "prometheus.remote_write"),
@@ -50,7 +52,7 @@ pub(super) fn consumer(output: &Plugin<'_>, form: DataModel) -> Option<Consumer>
         ("stdout", "metrics") => (DataModel::Series, "prometheus.echo"),
         _ => return None,
     };
-    Some(Consumer::new(form, component, &output.key))
+    Some(DataConsumer::new(form, component, &output.key))
 }
 
 /// Where the value of a label comes from.
@@ -61,7 +63,7 @@ enum LabelValue {
 }
 
 /// Returns an output's labels.
-fn labels(settings: &Node) -> Vec<(String, LabelValue)> {
+fn labels(settings: &YamlNode) -> Vec<(String, LabelValue)> {
     let mut found = Vec::new();
     // `$a['b']` is the label `a_b`.
     let own = |path: String| (label_name(&path), LabelValue::Field(path));
@@ -99,7 +101,7 @@ fn labels(settings: &Node) -> Vec<(String, LabelValue)> {
 }
 
 /// Collects the fields that an output uses.
-pub(super) fn reads(settings: &Node, read: &mut BTreeSet<String>) {
+pub(super) fn reads(settings: &YamlNode, read: &mut BTreeSet<String>) {
     if settings.text_of("name").to_lowercase().ends_with("loki") {
         read.extend(
             labels(settings)
@@ -119,7 +121,7 @@ pub(super) fn reads(settings: &Node, read: &mut BTreeSet<String>) {
     }
 }
 
-pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
+pub(super) fn convert(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter) {
     let outputs = std::mem::take(&mut pipeline.outputs);
     for output in &outputs {
         match output.plugin.as_str() {
@@ -134,7 +136,8 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
                         .wiring
                         .names(&format!("{component}.{}.receiver", output.key))
                     {
-                        let echo = Block::new(component, &output.key, Body::default());
+                        let echo =
+                            GeneratedBlock::new(component, &output.key, BlockBody::default());
                         pipeline.wiring.sink(echo);
                     }
                 }
@@ -143,14 +146,14 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
                 let message = "the `null` output is ignored: it discards all records";
                 converter
                     .report
-                    .add(Level::Info, output.settings.line, message);
+                    .add(DiagnosticLevel::Info, output.settings.line, message);
             }
             "prometheus_exporter" if exposes_own_metrics(pipeline, output) => {
                 let message = "the `prometheus_exporter` output is ignored: Corten exposes its own \
                      metrics at `/metrics` on `--server.http.listen-addr`";
                 converter
                     .report
-                    .add(Level::Info, output.settings.line, message);
+                    .add(DiagnosticLevel::Info, output.settings.line, message);
             }
             plugin => {
                 let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == plugin);
@@ -168,7 +171,7 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
 
 const AS_READ: &str = "lines are printed as they were read";
 
-const STDOUT: &[Field] = &[
+const STDOUT: &[FieldMapping] = &[
     ignored("format", AS_READ),
     ignored("json_date_key", AS_READ),
     ignored("json_date_format", AS_READ),
@@ -177,10 +180,10 @@ const STDOUT: &[Field] = &[
 /// Whether the log records that an output receives have only the `log` key, apart from `removed`.
 /// Inputs for which `skip` returns `true` are not checked.
 fn has_only_lines(
-    pipeline: &Pipeline<'_>,
-    output: &Plugin<'_>,
+    pipeline: &FluentBitPipeline<'_>,
+    output: &FluentBitPlugin<'_>,
     removed: &[String],
-    skip: impl Fn(&Plugin<'_>) -> bool,
+    skip: impl Fn(&FluentBitPlugin<'_>) -> bool,
 ) -> bool {
     let inputs = pipeline.inputs.iter();
     let mut inputs = inputs.filter(|input| {
@@ -198,7 +201,7 @@ fn has_only_lines(
 }
 
 /// Whether an output receives only Fluent Bit's internal metrics.
-fn exposes_own_metrics(pipeline: &Pipeline<'_>, output: &Plugin<'_>) -> bool {
+fn exposes_own_metrics(pipeline: &FluentBitPipeline<'_>, output: &FluentBitPlugin<'_>) -> bool {
     let mut inputs = pipeline
         .inputs
         .iter()
@@ -207,7 +210,7 @@ fn exposes_own_metrics(pipeline: &Pipeline<'_>, output: &Plugin<'_>) -> bool {
 }
 
 /// Returns an expression for an output's URL.
-fn url(converter: &Converter, settings: &Node, port: &str, uri: &str) -> String {
+fn url(converter: &Converter, settings: &YamlNode, port: &str, uri: &str) -> String {
     let or = |key: &str, default: &str| match settings.text_of(key) {
         "" => default.to_owned(),
         text => text.to_owned(),
@@ -223,7 +226,7 @@ fn url(converter: &Converter, settings: &Node, port: &str, uri: &str) -> String 
         .expression(&format!("{scheme}://{host}:{port}{uri}"))
 }
 
-const CLIENT: &[Field] = &[
+const CLIENT: &[FieldMapping] = &[
     elsewhere("host"),
     elsewhere("port"),
     elsewhere("uri"),
@@ -256,7 +259,7 @@ const CLIENT: &[Field] = &[
     ),
 ];
 
-const TLS: &[Field] = &[
+const TLS: &[FieldMapping] = &[
     text("tls.ca_file").named("ca_file"),
     text("tls.crt_file").named("cert_file"),
     text("tls.key_file").named("key_file"),
@@ -268,19 +271,19 @@ const TLS: &[Field] = &[
     }),
 ];
 
-const BASIC: &[Field] = &[
+const BASIC: &[FieldMapping] = &[
     text("http_user").named("username"),
     text("http_passwd").named("password"),
 ];
 
 /// Converts credentials, headers and TLS settings for a Prometheus-style HTTP client.
-fn client(converter: &mut Converter, settings: &Node, body: &mut Body) {
+fn client(converter: &mut Converter, settings: &YamlNode, body: &mut BlockBody) {
     headers(converter, settings, body);
     if settings.get("http_user").is_some() {
         let credentials = converter.part(BASIC, settings);
         body.block("basic_auth", credentials);
     } else if let Some(token) = settings.get("bearer_token") {
-        let mut authorization = Body::default();
+        let mut authorization = BlockBody::default();
         authorization.set("credentials", converter.text(token));
         body.block("authorization", authorization);
     }
@@ -290,13 +293,13 @@ fn client(converter: &mut Converter, settings: &Node, body: &mut Body) {
     }
 }
 
-fn headers(converter: &mut Converter, settings: &Node, body: &mut Body) {
+fn headers(converter: &mut Converter, settings: &YamlNode, body: &mut BlockBody) {
     let headers = settings
         .get("header")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default();
     let mut found = Vec::new();
-    for header in headers.iter().filter_map(Node::text) {
+    for header in headers.iter().filter_map(YamlNode::text) {
         let (key, value) = header
             .split_once(char::is_whitespace)
             .unwrap_or((header, ""));
@@ -307,8 +310,12 @@ fn headers(converter: &mut Converter, settings: &Node, body: &mut Body) {
     }
 }
 
-fn loki(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<'_>) {
-    const FIELDS: &[Field] = &[
+fn loki(
+    pipeline: &mut FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    output: &FluentBitPlugin<'_>,
+) {
+    const FIELDS: &[FieldMapping] = &[
         also(CLIENT),
         elsewhere("labels"),
         elsewhere("label_keys"),
@@ -337,7 +344,7 @@ fn loki(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<
         "" => "/loki/api/v1/push",
         uri => uri,
     };
-    let mut endpoint = Body::default();
+    let mut endpoint = BlockBody::default();
     endpoint.set("url", url(converter, output.settings, "3100", uri));
     client(converter, output.settings, &mut endpoint);
     if let Some(tenant) = output.settings.get("tenant_id") {
@@ -353,8 +360,12 @@ fn loki(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<
 }
 
 /// Converts Grafana's `grafana-loki` plugin, which has different key names.
-fn grafana(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<'_>) {
-    const FIELDS: &[Field] = &[
+fn grafana(
+    pipeline: &mut FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    output: &FluentBitPlugin<'_>,
+) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("url"),
         elsewhere("tenantid"),
         elsewhere("labels"),
@@ -383,7 +394,7 @@ fn grafana(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plug
         ignored("dqueuesync", super::QUEUED_IN_WAL),
         ignored("dqueuename", super::QUEUED_IN_WAL),
     ];
-    const ENDPOINT: &[Field] = &[text("url"), text("tenantid").named("tenant_id")];
+    const ENDPOINT: &[FieldMapping] = &[text("url"), text("tenantid").named("tenant_id")];
     convert_settings(converter, FIELDS, output.settings);
     let endpoint = converter.part(ENDPOINT, output.settings);
     let is_raw =
@@ -394,15 +405,19 @@ fn grafana(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plug
 /// Adds a `loki.write`, preceded by stages that set the output's labels. `is_raw` is whether
 /// the output sends a record with a single key as just its value.
 fn write(
-    pipeline: &mut Pipeline<'_>,
+    pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
-    output: &Plugin<'_>,
+    output: &FluentBitPlugin<'_>,
     is_raw: bool,
-    endpoint: Body,
+    endpoint: BlockBody,
 ) {
-    let mut stages = Body::default();
-    if let Some(tenant) = output.settings.get("tenant_id_key").and_then(Node::text) {
-        let mut stage = Body::default();
+    let mut stages = BlockBody::default();
+    if let Some(tenant) = output
+        .settings
+        .get("tenant_id_key")
+        .and_then(YamlNode::text)
+    {
+        let mut stage = BlockBody::default();
         stage.set("source", quote(&name(&path(tenant))));
         stages.block("stage.tenant", stage);
     }
@@ -455,26 +470,30 @@ fn write(
     pipeline
         .wiring
         .sinks
-        .push(Block::new("loki.process", &output.key, stages));
-    let mut write = Body::default();
+        .push(GeneratedBlock::new("loki.process", &output.key, stages));
+    let mut write = BlockBody::default();
     write.block("endpoint", endpoint);
     pipeline
         .wiring
         .sinks
-        .push(Block::new("loki.write", &output.key, write));
+        .push(GeneratedBlock::new("loki.write", &output.key, write));
 }
 
-fn remote_write(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<'_>) {
-    const FIELDS: &[Field] = &[also(CLIENT), elsewhere("add_label")];
+fn remote_write(
+    pipeline: &mut FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    output: &FluentBitPlugin<'_>,
+) {
+    const FIELDS: &[FieldMapping] = &[also(CLIENT), elsewhere("add_label")];
     convert_settings(converter, FIELDS, output.settings);
-    let mut endpoint = Body::default();
+    let mut endpoint = BlockBody::default();
     let uri = output.settings.text_of("uri");
     endpoint.set("url", url(converter, output.settings, "80", uri));
     client(converter, output.settings, &mut endpoint);
-    let mut write = Body::default();
-    let added = output.settings.get("add_label").map(Node::elements);
+    let mut write = BlockBody::default();
+    let added = output.settings.get("add_label").map(YamlNode::elements);
     let mut labels = Vec::new();
-    for label in added.unwrap_or_default().iter().filter_map(Node::text) {
+    for label in added.unwrap_or_default().iter().filter_map(YamlNode::text) {
         let (key, value) = label.split_once(char::is_whitespace).unwrap_or((label, ""));
         labels.push((name(key), converter.variables.expression(value.trim())));
     }
@@ -482,12 +501,16 @@ fn remote_write(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: 
         write.set("external_labels", sorted_object(labels));
     }
     write.block("endpoint", endpoint);
-    let write = Block::new("prometheus.remote_write", &output.key, write);
+    let write = GeneratedBlock::new("prometheus.remote_write", &output.key, write);
     pipeline.wiring.sinks.push(write);
 }
 
-fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<'_>) {
-    const PATHS: &[Field] = &[
+fn otlp(
+    pipeline: &mut FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    output: &FluentBitPlugin<'_>,
+) {
+    const PATHS: &[FieldMapping] = &[
         also(CLIENT),
         elsewhere("logs_uri"),
         elsewhere("metrics_uri"),
@@ -509,7 +532,7 @@ fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<
         converter.report.error(settings.line, message);
     }
     let grpc = is_on(settings, "grpc");
-    let mut client = Body::default();
+    let mut client = BlockBody::default();
     let endpoint = url(converter, settings, "80", "");
     client.set(
         "endpoint",
@@ -533,10 +556,10 @@ fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<
     if settings.get("http_user").is_some() {
         let credentials = converter.part(BASIC, settings);
         client.set("auth", format!("otelcol.auth.basic.{}.handler", output.key));
-        let credentials = Block::new("otelcol.auth.basic", &output.key, credentials);
+        let credentials = GeneratedBlock::new("otelcol.auth.basic", &output.key, credentials);
         pipeline.wiring.sinks.push(credentials);
     }
-    let mut exporter = Body::default();
+    let mut exporter = BlockBody::default();
     for signal in ["logs", "metrics", "traces"] {
         let uri = settings.text_of(&format!("{signal}_uri"));
         if !grpc && !uri.is_empty() && uri != format!("/v1/{signal}") {
@@ -555,5 +578,5 @@ fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<
     pipeline
         .wiring
         .sinks
-        .push(Block::new(component, &output.key, exporter));
+        .push(GeneratedBlock::new(component, &output.key, exporter));
 }

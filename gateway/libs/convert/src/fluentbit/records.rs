@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Pipeline,
+    FluentBitPipeline,
     filters::{elements, pair},
     inputs::POD_FIELDS,
     is_on,
 };
-use crate::yaml::Node;
+use crate::yaml::YamlNode;
 
 /// The input plugins that produce log records.
 pub(super) const LOG_INPUTS: [&str; 6] = [
@@ -25,7 +25,11 @@ pub(super) const LOG_INPUTS: [&str; 6] = [
 
 /// Returns the top-level keys of an input's records after all filters, or `None` if they depend on
 /// the data.
-pub(super) fn keys(pipeline: &Pipeline<'_>, input: &Node, tag: &str) -> Option<BTreeSet<String>> {
+pub(super) fn keys(
+    pipeline: &FluentBitPipeline<'_>,
+    input: &YamlNode,
+    tag: &str,
+) -> Option<BTreeSet<String>> {
     let is_parsed = input.get("parser").is_some() || is_on(input, "multiline");
     if !input.text_of("name").eq_ignore_ascii_case("tail") || is_parsed {
         return None;
@@ -72,7 +76,7 @@ pub(super) fn keys(pipeline: &Pipeline<'_>, input: &Node, tag: &str) -> Option<B
 }
 
 /// Whether Fluent Bit provides a field that the result does not have.
-pub(super) fn is_unavailable(pipeline: &Pipeline<'_>, path: &str) -> bool {
+pub(super) fn is_unavailable(pipeline: &FluentBitPipeline<'_>, path: &str) -> bool {
     let is_pod_field = |(field, _): &(&str, &str)| {
         path == *field || (field.ends_with('.') && path.starts_with(field))
     };

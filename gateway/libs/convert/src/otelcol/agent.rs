@@ -3,10 +3,10 @@
 
 use super::{CollectorComponent, ComponentSource};
 use crate::{
-    body::{Block, Body, concat, label_in, list, quote},
+    body::{BlockBody, GeneratedBlock, concat, label_in, list, quote},
     prometheus::{self, GeneratedComponents},
     table::{Converter, block, boolean, elsewhere, ignored, text, texts},
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 /// Adds the labels of the sending target to spans.
@@ -77,10 +77,10 @@ pub(super) const LOGS: CollectorComponent = CollectorComponent {
 fn targets(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
-    processor: &mut Body,
-) -> Vec<Block> {
+    processor: &mut BlockBody,
+) -> Vec<GeneratedBlock> {
     let jobs = source.settings.get("scrape_configs");
-    let jobs = jobs.map(Node::elements).unwrap_or_default();
+    let jobs = jobs.map(YamlNode::elements).unwrap_or_default();
     let mut parts = GeneratedComponents::default();
     let mut found = Vec::new();
     for job in jobs {
@@ -91,7 +91,7 @@ fn targets(
             job,
             &label,
             Vec::new(),
-            Body::default(),
+            BlockBody::default(),
             &mut parts,
         ));
     }
@@ -101,8 +101,8 @@ fn targets(
 
 fn receivers(source: &ComponentSource<'_>) -> Vec<String> {
     let receivers = source.settings.get("receivers");
-    let receivers = receivers.map(Node::elements).unwrap_or_default();
-    let receivers = receivers.iter().filter_map(Node::text);
+    let receivers = receivers.map(YamlNode::elements).unwrap_or_default();
+    let receivers = receivers.iter().filter_map(YamlNode::text);
     receivers.map(str::to_owned).collect()
 }
 
@@ -110,14 +110,14 @@ fn receivers(source: &ComponentSource<'_>) -> Vec<String> {
 fn series(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
-    exporter: &mut Body,
-) -> Vec<Block> {
+    exporter: &mut BlockBody,
+) -> Vec<GeneratedBlock> {
     let receiver = format!("prometheus.relabel.{}.receiver", source.label);
     exporter.set("forward_to", list(&[receiver]));
-    let mut relabel = Body::default();
+    let mut relabel = BlockBody::default();
     relabel.set("forward_to", list(&receivers(source)));
     let mut rule = |arguments: &[(&str, String)]| {
-        let mut rule = Body::default();
+        let mut rule = BlockBody::default();
         arguments
             .iter()
             .for_each(|(name, value)| rule.set(name, value.as_str()));
@@ -138,16 +138,24 @@ fn series(
         ("action", quote("labeldrop")),
     ]);
     let labels = source.settings.get("const_labels");
-    for label in labels.map(Node::entries).unwrap_or_default() {
+    for label in labels.map(YamlNode::entries).unwrap_or_default() {
         rule(&[
             ("target_label", quote(&label.key)),
             ("replacement", converter.text(&label.value)),
         ]);
     }
-    vec![Block::new("prometheus.relabel", source.label, relabel)]
+    vec![GeneratedBlock::new(
+        "prometheus.relabel",
+        source.label,
+        relabel,
+    )]
 }
 
-fn lines(_: &mut Converter, source: &ComponentSource<'_>, exporter: &mut Body) -> Vec<Block> {
+fn lines(
+    _: &mut Converter,
+    source: &ComponentSource<'_>,
+    exporter: &mut BlockBody,
+) -> Vec<GeneratedBlock> {
     let receivers = receivers(source);
     if !receivers.is_empty() {
         exporter.set("forward_to", list(&receivers));
@@ -155,5 +163,9 @@ fn lines(_: &mut Converter, source: &ComponentSource<'_>, exporter: &mut Body) -
     }
     let receiver = format!("loki.echo.{}.receiver", source.label);
     exporter.set("forward_to", list(&[receiver]));
-    vec![Block::new("loki.echo", source.label, Body::default())]
+    vec![GeneratedBlock::new(
+        "loki.echo",
+        source.label,
+        BlockBody::default(),
+    )]
 }

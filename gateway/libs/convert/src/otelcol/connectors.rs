@@ -2,12 +2,12 @@
 
 use super::{CollectorComponent, agent};
 use crate::{
-    body::{Body, quote},
+    body::{BlockBody, quote},
     table::{
-        Converter, Field, any, block, blocks, boolean, custom, duration, elsewhere, number,
+        Converter, FieldMapping, any, block, blocks, boolean, custom, duration, elsewhere, number,
         section, text, texts, unsupported,
     },
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 pub(super) const ALL: &[CollectorComponent] = &[
@@ -42,7 +42,7 @@ pub(super) const ALL: &[CollectorComponent] = &[
     },
 ];
 
-const COUNT: &[Field] = &[
+const COUNT: &[FieldMapping] = &[
     elsewhere("spans"),
     elsewhere("spanevents"),
     elsewhere("metrics"),
@@ -62,22 +62,25 @@ const COUNTED: [(&str, &str, &str); 5] = [
 ];
 
 /// Converts each named metric to a block.
-fn counts(converter: &mut Converter, connector: &Node, body: &mut Body) {
-    const METRIC: &[Field] = &[
+fn counts(converter: &mut Converter, connector: &YamlNode, body: &mut BlockBody) {
+    const METRIC: &[FieldMapping] = &[
         text("description"),
         texts("conditions"),
         blocks("attributes", &[text("key"), any("default_value")]),
     ];
     for (key, own, what) in COUNTED {
-        let metrics = connector.get(key).map(Node::entries).unwrap_or_default();
+        let metrics = connector
+            .get(key)
+            .map(YamlNode::entries)
+            .unwrap_or_default();
         for metric in metrics {
-            let mut made = Body::default();
+            let mut made = BlockBody::default();
             made.set("name", quote(&metric.key));
             made.append(converter.convert(METRIC, &metric.value));
             body.block(key, made);
         }
         if metrics.is_empty() {
-            let mut made = Body::default();
+            let mut made = BlockBody::default();
             let description = format!("The number of {what} observed.");
             made.set("name", quote(own));
             made.set("description", quote(&description));
@@ -86,7 +89,7 @@ fn counts(converter: &mut Converter, connector: &Node, body: &mut Body) {
     }
 }
 
-const SIGNALTOMETRICS: &[Field] = &[
+const SIGNALTOMETRICS: &[FieldMapping] = &[
     text("error_mode").default("propagate"),
     blocks("spans", METRIC),
     blocks("datapoints", METRIC),
@@ -94,7 +97,7 @@ const SIGNALTOMETRICS: &[Field] = &[
     unsupported("profiles", "profiles pipelines are not supported"),
 ];
 
-const METRIC: &[Field] = &[
+const METRIC: &[FieldMapping] = &[
     text("name"),
     text("description"),
     text("unit"),
@@ -114,11 +117,11 @@ const METRIC: &[Field] = &[
     block("gauge", &[text("value")]),
 ];
 
-const ATTRIBUTE: &[Field] = &[text("key"), boolean("optional"), any("default_value")];
+const ATTRIBUTE: &[FieldMapping] = &[text("key"), boolean("optional"), any("default_value")];
 
-const DIMENSION: &[Field] = &[text("name"), text("default"), text("glob")];
+const DIMENSION: &[FieldMapping] = &[text("name"), text("default"), text("glob")];
 
-const SPANMETRICS: &[Field] = &[
+const SPANMETRICS: &[FieldMapping] = &[
     blocks("dimensions", DIMENSION).named("dimension"),
     blocks("calls_dimensions", DIMENSION).named("calls_dimension"),
     texts("exclude_dimensions"),
@@ -156,15 +159,15 @@ const SPANMETRICS: &[Field] = &[
 ];
 
 /// Converts `histogram`, which requires a bucket type in the result.
-fn histogram(converter: &mut Converter, connector: &Node, body: &mut Body) {
-    const HISTOGRAM: &[Field] = &[
+fn histogram(converter: &mut Converter, connector: &YamlNode, body: &mut BlockBody) {
+    const HISTOGRAM: &[FieldMapping] = &[
         boolean("disable"),
         text("unit").default("ms"),
         section("exponential", &[number("max_size").default("160")]),
         section("explicit", &[texts("buckets")]),
         blocks("dimensions", DIMENSION).named("dimension"),
     ];
-    let nothing = Node::default();
+    let nothing = YamlNode::default();
     let histogram = connector.get("histogram").unwrap_or(&nothing);
     let mut made = converter.convert(HISTOGRAM, histogram);
     if histogram
@@ -172,12 +175,12 @@ fn histogram(converter: &mut Converter, connector: &Node, body: &mut Body) {
         .or(histogram.entry("explicit"))
         .is_none()
     {
-        made.block("explicit", Body::default());
+        made.block("explicit", BlockBody::default());
     }
     body.block("histogram", made);
 }
 
-const SERVICEGRAPH: &[Field] = &[
+const SERVICEGRAPH: &[FieldMapping] = &[
     texts("latency_histogram_buckets"),
     number("exponential_histogram_max_size"),
     texts("dimensions"),

@@ -5,12 +5,12 @@ use super::{
     transport::{CLIENT_TLS, GRPC_CLIENT, HTTP_CLIENT, QUEUE, RETRY},
 };
 use crate::{
-    body::Body,
+    body::BlockBody,
     table::{
-        Converter, Field, also, block, boolean, custom, duration, map, moved, number, section,
-        text, texts, unsupported, within, word,
+        Converter, FieldMapping, also, block, boolean, custom, duration, map, moved, number,
+        section, text, texts, unsupported, within, word,
     },
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 pub(super) const ALL: &[CollectorComponent] = &[
@@ -52,7 +52,7 @@ pub(super) const ALL: &[CollectorComponent] = &[
 const fn exporter(
     names: &'static [&'static str],
     component: &'static str,
-    fields: &'static [Field],
+    fields: &'static [FieldMapping],
 ) -> CollectorComponent {
     CollectorComponent {
         names,
@@ -63,7 +63,7 @@ const fn exporter(
     }
 }
 
-const DEBUG: &[Field] = &[
+const DEBUG: &[FieldMapping] = &[
     word("verbosity").default("basic"),
     moved("loglevel", "set `verbosity`"),
     number("sampling_initial").default("2"),
@@ -72,14 +72,14 @@ const DEBUG: &[Field] = &[
     texts("output_paths"),
 ];
 
-const OTLP: &[Field] = &[
+const OTLP: &[FieldMapping] = &[
     duration("timeout").default("5s"),
     block("sending_queue", QUEUE),
     block("retry_on_failure", RETRY),
     within("client", GRPC_CLIENT),
 ];
 
-const OTLPHTTP: &[Field] = &[
+const OTLPHTTP: &[FieldMapping] = &[
     within(
         "client",
         &[
@@ -96,7 +96,7 @@ const OTLPHTTP: &[Field] = &[
     unsupported("profiles_endpoint", "send profiles with `pyroscope.write`"),
 ];
 
-const SYSLOG: &[Field] = &[
+const SYSLOG: &[FieldMapping] = &[
     text("endpoint"),
     number("port").default("514"),
     text("network").default("tcp"),
@@ -108,7 +108,7 @@ const SYSLOG: &[Field] = &[
     block("retry_on_failure", RETRY),
 ];
 
-const SPLUNK: &[Field] = &[
+const SPLUNK: &[FieldMapping] = &[
     within(
         "client",
         &[
@@ -123,7 +123,7 @@ const SPLUNK: &[Field] = &[
             boolean("disable_keep_alives"),
             boolean("force_attempt_http2").default("true"),
             custom("tls", |converter, exporter, body| {
-                const TLS: &[Field] = &[
+                const TLS: &[FieldMapping] = &[
                     boolean("insecure_skip_verify"),
                     unsupported("ca_file", TRUST_STORE),
                     unsupported(
@@ -192,15 +192,15 @@ const SPLUNK: &[Field] = &[
 const TRUST_STORE: &str = "add the CA to the system trust store";
 
 /// Always writes `endpoint`. The Collector allows omitting it if each signal has its own.
-fn endpoint(converter: &mut Converter, exporter: &Node, body: &mut Body) {
+fn endpoint(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
     let endpoint = exporter.get("endpoint").cloned();
     body.set(
         "endpoint",
-        converter.text(&endpoint.unwrap_or(Node::of(exporter.line, ""))),
+        converter.text(&endpoint.unwrap_or(YamlNode::of(exporter.line, ""))),
     );
 }
 
-const LOADBALANCING: &[Field] = &[
+const LOADBALANCING: &[FieldMapping] = &[
     block(
         "protocol",
         &[section(

@@ -6,13 +6,13 @@ use super::{
     transport::{CLIENT_TLS, GRPC_CLIENT, GRPC_SERVER, HTTP_SERVER},
 };
 use crate::{
-    body::{Block, Body, quote},
-    report::Level,
+    body::{BlockBody, GeneratedBlock, quote},
+    report::DiagnosticLevel,
     table::{
-        Converter, Field, also, any, block, blocks, boolean, custom, duration, elsewhere, number,
-        text, texts, texts_map,
+        Converter, FieldMapping, also, any, block, blocks, boolean, custom, duration, elsewhere,
+        number, text, texts, texts_map,
     },
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 const ALL: &[CollectorComponent] = &[
@@ -55,7 +55,7 @@ const NOT_NEEDED: &[(&str, &str)] = &[
 const fn extension(
     names: &'static [&'static str],
     component: &'static str,
-    fields: &'static [Field],
+    fields: &'static [FieldMapping],
 ) -> CollectorComponent {
     CollectorComponent {
         names,
@@ -66,14 +66,14 @@ const fn extension(
     }
 }
 
-const BASIC: &[Field] = &[
+const BASIC: &[FieldMapping] = &[
     custom("client_auth", client_auth),
     block("htpasswd", &[text("file"), text("inline")]),
 ];
 
 /// Converts client credentials. Inline values become arguments; files require a block.
-fn client_auth(converter: &mut Converter, extension: &Node, body: &mut Body) {
-    const AUTH: &[Field] = &[
+fn client_auth(converter: &mut Converter, extension: &YamlNode, body: &mut BlockBody) {
+    const AUTH: &[FieldMapping] = &[
         text("username"),
         text("username_file"),
         text("password"),
@@ -88,7 +88,7 @@ fn client_auth(converter: &mut Converter, extension: &Node, body: &mut Body) {
     }
 }
 
-const BEARER: &[Field] = &[
+const BEARER: &[FieldMapping] = &[
     text("scheme").default("Bearer"),
     text("header").default("Authorization"),
     custom("token", |converter, auth, body| {
@@ -100,7 +100,7 @@ const BEARER: &[Field] = &[
     elsewhere("filename"),
 ];
 
-const HEADERS: &[Field] = &[blocks(
+const HEADERS: &[FieldMapping] = &[blocks(
     "headers",
     &[
         text("key"),
@@ -113,7 +113,7 @@ const HEADERS: &[Field] = &[blocks(
 .named("header")];
 
 /// The result requires a value even for a header that is deleted.
-fn header_value(converter: &mut Converter, header: &Node, body: &mut Body) {
+fn header_value(converter: &mut Converter, header: &YamlNode, body: &mut BlockBody) {
     match header.get("value") {
         Some(value) => body.set("value", converter.text(value)),
         None if header.text_of("action") == "delete" => body.set("value", quote("")),
@@ -121,7 +121,7 @@ fn header_value(converter: &mut Converter, header: &Node, body: &mut Body) {
     }
 }
 
-const OAUTH2: &[Field] = &[
+const OAUTH2: &[FieldMapping] = &[
     text("client_id"),
     text("client_id_file"),
     text("client_secret"),
@@ -142,7 +142,7 @@ const OAUTH2: &[Field] = &[
     duration("expiry_buffer").default("5m"),
 ];
 
-const GOOGLE: &[Field] = &[
+const GOOGLE: &[FieldMapping] = &[
     text("project"),
     text("quota_project"),
     text("token_type").default("access_token"),
@@ -151,9 +151,9 @@ const GOOGLE: &[Field] = &[
 ];
 
 /// Both servers are enabled, even if they are not configured.
-const JAEGER_SAMPLING: &[Field] = &[
+const JAEGER_SAMPLING: &[FieldMapping] = &[
     custom("http", |converter, sampling, body| {
-        const HTTP: &[Field] = &[
+        const HTTP: &[FieldMapping] = &[
             text("endpoint")
                 .default("0.0.0.0:5778")
                 .absent("localhost:5778"),
@@ -163,7 +163,7 @@ const JAEGER_SAMPLING: &[Field] = &[
     })
     .absent("there"),
     custom("grpc", |converter, sampling, body| {
-        const GRPC: &[Field] = &[
+        const GRPC: &[FieldMapping] = &[
             text("endpoint")
                 .default("0.0.0.0:14250")
                 .absent("localhost:14250"),
@@ -184,16 +184,16 @@ const JAEGER_SAMPLING: &[Field] = &[
 
 fn serve(
     converter: &mut Converter,
-    sampling: &Node,
+    sampling: &YamlNode,
     name: &str,
-    fields: &[Field],
-    body: &mut Body,
+    fields: &[FieldMapping],
+    body: &mut BlockBody,
 ) {
-    let server = converter.convert(fields, sampling.get(name).unwrap_or(&Node::default()));
+    let server = converter.convert(fields, sampling.get(name).unwrap_or(&YamlNode::default()));
     body.block(name, server);
 }
 
-const SIGV4: &[Field] = &[
+const SIGV4: &[FieldMapping] = &[
     text("region"),
     text("service"),
     block(
@@ -202,7 +202,7 @@ const SIGV4: &[Field] = &[
     ),
 ];
 
-const STORAGE: &[Field] = &[
+const STORAGE: &[FieldMapping] = &[
     text("directory").absent("/var/lib/otelcol/file_storage"),
     duration("timeout").default("1s"),
     boolean("fsync"),
@@ -225,8 +225,11 @@ const STORAGE: &[Field] = &[
 
 /// Whether an exporter other than remote write uses this extension. Remote write embeds the signing
 /// settings instead.
-fn signs_otlp(root: &Node, name: &str) -> bool {
-    let exporters = root.get("exporters").map(Node::entries).unwrap_or_default();
+fn signs_otlp(root: &YamlNode, name: &str) -> bool {
+    let exporters = root
+        .get("exporters")
+        .map(YamlNode::entries)
+        .unwrap_or_default();
     exporters.iter().any(|exporter| {
         let auth = exporter.value.get("auth");
         auth.is_some_and(|auth| auth.text_of("authenticator") == name)
@@ -235,18 +238,25 @@ fn signs_otlp(root: &Node, name: &str) -> bool {
 }
 
 /// Adds the extensions that `service` enables and records their handler expressions.
-pub(super) fn convert(converter: &mut Converter, root: &Node, service: &Node, body: &mut Body) {
-    let nothing = Node::default();
+pub(super) fn convert(
+    converter: &mut Converter,
+    root: &YamlNode,
+    service: &YamlNode,
+    body: &mut BlockBody,
+) {
+    let nothing = YamlNode::default();
     let all = root.get("extensions").unwrap_or(&nothing);
     for id in service
         .get("extensions")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default()
     {
         let name = id.text().unwrap_or_default();
         let Some(entry) = all.entry(name) else {
             let message = format!("`{name}` is not defined in `extensions`");
-            converter.report.add(Level::Critical, id.line, message);
+            converter
+                .report
+                .add(DiagnosticLevel::Critical, id.line, message);
             continue;
         };
         let kind = super::parts(name).0;
@@ -255,10 +265,13 @@ pub(super) fn convert(converter: &mut Converter, root: &Node, service: &Node, bo
         }
         let Some(extension) = known(ALL, name) else {
             let (level, message) = match NOT_NEEDED.iter().find(|(other, _)| *other == kind) {
-                Some((_, why)) => (Level::Info, format!("`{name}` is ignored: {why}")),
+                Some((_, why)) => (DiagnosticLevel::Info, format!("`{name}` is ignored: {why}")),
                 None => {
                     let reason = "there is no equivalent component";
-                    (Level::Error, format!("`{name}` is not converted: {reason}"))
+                    (
+                        DiagnosticLevel::Error,
+                        format!("`{name}` is not converted: {reason}"),
+                    )
                 }
             };
             converter.report.add(level, entry.line, message);
@@ -267,13 +280,13 @@ pub(super) fn convert(converter: &mut Converter, root: &Node, service: &Node, bo
         let label = label_of("", name);
         let mut made = converter.convert(extension.fields, &entry.value);
         if let Some(path) = entry.value.get("filename") {
-            let mut file = Body::default();
+            let mut file = BlockBody::default();
             file.set("filename", converter.text(path));
             file.set("is_secret", "true");
-            body.push(Block::new("local.file", &label, file));
+            body.push(GeneratedBlock::new("local.file", &label, file));
             made.set("token", format!("local.file.{label}.content"));
         }
-        body.push(Block::new(extension.component, &label, made));
+        body.push(GeneratedBlock::new(extension.component, &label, made));
         let handler = format!("{}.{label}.handler", extension.component);
         converter.references.insert(name.to_owned(), handler);
     }

@@ -2,10 +2,10 @@
 
 use super::transport::{CLIENT_TLS, QUEUE, RETRY};
 use crate::table::{
-    Field, also, block, boolean, custom, duration, number, section, text, texts, unsupported,
+    FieldMapping, also, block, boolean, custom, duration, number, section, text, texts, unsupported,
 };
 
-pub(super) const RECEIVER: &[Field] = &[
+pub(super) const RECEIVER: &[FieldMapping] = &[
     also(CLIENT),
     duration("session_timeout").default("10s"),
     duration("heartbeat_interval").default("3s"),
@@ -19,7 +19,8 @@ pub(super) const RECEIVER: &[Field] = &[
     boolean("use_leader_epoch").default("true"),
     custom("group_rebalance_strategy", |converter, receiver, body| {
         // The Collector's default differs from the component's.
-        const STRATEGY: &[Field] = &[text("group_rebalance_strategy").absent("cooperative-sticky")];
+        const STRATEGY: &[FieldMapping] =
+            &[text("group_rebalance_strategy").absent("cooperative-sticky")];
         if receiver.get("group_rebalance_strategies").is_none() {
             body.append(converter.part(STRATEGY, receiver));
         }
@@ -63,14 +64,14 @@ pub(super) const RECEIVER: &[Field] = &[
     ),
 ];
 
-const TOPICS: &[Field] = &[
+const TOPICS: &[FieldMapping] = &[
     text("topic"),
     texts("topics"),
     text("encoding"),
     texts("exclude_topics"),
 ];
 
-pub(super) const EXPORTER: &[Field] = &[
+pub(super) const EXPORTER: &[FieldMapping] = &[
     also(CLIENT),
     text("topic_from_attribute"),
     boolean("partition_traces_by_id"),
@@ -111,14 +112,14 @@ pub(super) const EXPORTER: &[Field] = &[
     ),
 ];
 
-const TOPIC: &[Field] = &[
+const TOPIC: &[FieldMapping] = &[
     text("topic"),
     text("topic_from_metadata_key"),
     text("encoding"),
     text("message_key_from_metadata_key"),
 ];
 
-const CLIENT: &[Field] = &[
+const CLIENT: &[FieldMapping] = &[
     texts("brokers"),
     text("protocol_version").required().absent("2.1.0"),
     boolean("resolve_canonical_bootstrap_servers_only"),

@@ -2,16 +2,17 @@
 
 use super::{ComponentSource, prometheus};
 use crate::{
-    body::{Block, Body, list},
+    body::{BlockBody, GeneratedBlock, list},
     table::{
-        Converter, Field, custom, duration, elsewhere, ignored, map, text, unsupported, within,
+        Converter, FieldMapping, custom, duration, elsewhere, ignored, map, text, unsupported,
+        within,
     },
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 const QUEUED_IN_WAL: &str = "data is queued in the WAL and retried until the backend accepts it";
 
-pub(super) const EXPORTER: &[Field] = &[
+pub(super) const EXPORTER: &[FieldMapping] = &[
     elsewhere("endpoint"),
     elsewhere("headers"),
     elsewhere("timeout"),
@@ -25,7 +26,7 @@ pub(super) const EXPORTER: &[Field] = &[
     ignored("sending_queue", QUEUED_IN_WAL),
 ];
 
-const WRITE: &[Field] = &[within(
+const WRITE: &[FieldMapping] = &[within(
     "endpoint",
     &[
         text("endpoint").named("url"),
@@ -36,9 +37,9 @@ const WRITE: &[Field] = &[within(
 )];
 
 /// Converts the headers. The tenant header becomes an argument.
-fn headers(converter: &mut Converter, exporter: &Node, body: &mut Body) {
+fn headers(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
     const TENANT: &str = "x-scope-orgid";
-    const HEADERS: &[Field] = &[map("headers")];
+    const HEADERS: &[FieldMapping] = &[map("headers")];
     let Some(headers) = exporter.get("headers") else {
         return;
     };
@@ -52,8 +53,8 @@ fn headers(converter: &mut Converter, exporter: &Node, body: &mut Body) {
             .iter()
             .filter(|header| !tenant(&header.key));
         let rest = rest.map(|header| (header.key.clone(), Some(header.value.clone())));
-        let rest = Node::map(headers.line, rest);
-        others = Node::map(headers.line, [("headers".to_owned(), Some(rest))]);
+        let rest = YamlNode::map(headers.line, rest);
+        others = YamlNode::map(headers.line, [("headers".to_owned(), Some(rest))]);
     }
     body.append(converter.part(HEADERS, &others));
 }
@@ -62,11 +63,11 @@ fn headers(converter: &mut Converter, exporter: &Node, body: &mut Body) {
 pub(super) fn write(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
-    exporter: &mut Body,
-) -> Vec<Block> {
+    exporter: &mut BlockBody,
+) -> Vec<GeneratedBlock> {
     let receiver = format!("loki.write.{}.receiver", source.label);
     exporter.set("forward_to", list(&[receiver]));
     let mut write = converter.part(WRITE, source.settings);
     prometheus::authorize(converter, source, "loki.write", &mut write);
-    vec![Block::new("loki.write", source.label, write)]
+    vec![GeneratedBlock::new("loki.write", source.label, write)]
 }

@@ -6,12 +6,12 @@ mod tail_sampling;
 
 use super::{CollectorComponent, SIGNALS, agent};
 use crate::{
-    body::{Body, quote},
+    body::{BlockBody, quote},
     table::{
-        Converter, Field, also, any, block, blocks, boolean, custom, duration, mebibytes, number,
-        ottl, same, text, texts, unsupported,
+        Converter, FieldMapping, also, any, block, blocks, boolean, custom, duration, mebibytes,
+        number, ottl, same, text, texts, unsupported,
     },
-    yaml::{Content, Node},
+    yaml::{NodeContent, YamlNode},
 };
 
 pub(super) const ALL: &[CollectorComponent] = &[
@@ -114,7 +114,7 @@ pub(super) const ALL: &[CollectorComponent] = &[
 const fn processor(
     names: &'static [&'static str],
     component: &'static str,
-    fields: &'static [Field],
+    fields: &'static [FieldMapping],
 ) -> CollectorComponent {
     CollectorComponent {
         names,
@@ -125,7 +125,7 @@ const fn processor(
     }
 }
 
-const BATCH: &[Field] = &[
+const BATCH: &[FieldMapping] = &[
     duration("timeout").default("200ms"),
     number("send_batch_size").default("2000").absent("8192"),
     number("send_batch_max_size").default("3000").absent("0"),
@@ -133,7 +133,7 @@ const BATCH: &[Field] = &[
     number("metadata_cardinality_limit").default("1000"),
 ];
 
-const CUMULATIVETODELTA: &[Field] = &[
+const CUMULATIVETODELTA: &[FieldMapping] = &[
     duration("max_staleness"),
     text("initial_value").default("auto"),
     block("include", METRICS),
@@ -141,7 +141,7 @@ const CUMULATIVETODELTA: &[Field] = &[
     unsupported("metrics", "list them in `include` with a `match_type`"),
 ];
 
-const METRICS: &[Field] = &[
+const METRICS: &[FieldMapping] = &[
     texts("metrics"),
     text("match_type"),
     texts("metric_types"),
@@ -154,7 +154,7 @@ const METRICS: &[Field] = &[
     ),
 ];
 
-const REDACTION: &[Field] = &[
+const REDACTION: &[FieldMapping] = &[
     boolean("allow_all_keys"),
     texts("allowed_keys"),
     texts("ignored_keys"),
@@ -193,9 +193,9 @@ const REDACTION: &[Field] = &[
     ),
 ];
 
-const DATABASE: &[Field] = &[boolean("enabled"), texts("attributes")];
+const DATABASE: &[FieldMapping] = &[boolean("enabled"), texts("attributes")];
 
-const MEMORY_LIMITER: &[Field] = &[
+const MEMORY_LIMITER: &[FieldMapping] = &[
     duration("check_interval").required().absent("1s"),
     mebibytes("limit_mib").named("limit"),
     mebibytes("spike_limit_mib").named("spike_limit"),
@@ -208,8 +208,8 @@ const MEMORY_LIMITER: &[Field] = &[
 ];
 
 /// The Collector's default is a fifth of the limit.
-fn spike(converter: &mut Converter, processor: &Node, body: &mut Body) {
-    const SPIKE: &[Field] = &[number("spike_limit_percentage")];
+fn spike(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody) {
+    const SPIKE: &[FieldMapping] = &[number("spike_limit_percentage")];
     let limit = processor.text_of("limit_percentage").parse::<u64>();
     match (processor.get("spike_limit_percentage"), limit) {
         (None, Ok(limit)) => body.set("spike_limit_percentage", (limit / 5).max(1).to_string()),
@@ -217,7 +217,7 @@ fn spike(converter: &mut Converter, processor: &Node, body: &mut Body) {
     }
 }
 
-const PROBABILISTIC_SAMPLER: &[Field] = &[
+const PROBABILISTIC_SAMPLER: &[FieldMapping] = &[
     number("sampling_percentage"),
     number("hash_seed"),
     text("mode").default("hash_seed"),
@@ -228,7 +228,7 @@ const PROBABILISTIC_SAMPLER: &[Field] = &[
     text("sampling_priority"),
 ];
 
-const ATTRIBUTES: &[Field] = &[
+const ATTRIBUTES: &[FieldMapping] = &[
     also(MATCH),
     blocks(
         "actions",
@@ -246,11 +246,11 @@ const ATTRIBUTES: &[Field] = &[
 ];
 
 /// The keys that select the data that a processor applies to.
-const MATCH: &[Field] = &[block("include", PROPERTIES), block("exclude", PROPERTIES)];
+const MATCH: &[FieldMapping] = &[block("include", PROPERTIES), block("exclude", PROPERTIES)];
 
-const ATTRIBUTE: &[Field] = &[text("key"), any("value")];
+const ATTRIBUTE: &[FieldMapping] = &[text("key"), any("value")];
 
-const PROPERTIES: &[Field] = &[
+const PROPERTIES: &[FieldMapping] = &[
     text("match_type"),
     block(
         "regexp",
@@ -272,7 +272,7 @@ const PROPERTIES: &[Field] = &[
 ];
 
 /// Converts a severity number to its name. Each level has four numbers.
-fn severity(converter: &mut Converter, properties: &Node, body: &mut Body) {
+fn severity(converter: &mut Converter, properties: &YamlNode, body: &mut BlockBody) {
     let Some(severity) = properties.get("log_severity_number") else {
         return;
     };
@@ -293,14 +293,14 @@ fn severity(converter: &mut Converter, properties: &Node, body: &mut Body) {
         0 => level.to_owned(),
         further => format!("{level}{}", further + 1),
     };
-    let mut block = Body::default();
+    let mut block = BlockBody::default();
     block.set("min", quote(&name));
     let undefined = severity.text_of("match_undefined") == "true";
     block.set("match_undefined", undefined.to_string());
     body.block("log_severity", block);
 }
 
-const SPAN: &[Field] = &[
+const SPAN: &[FieldMapping] = &[
     also(MATCH),
     block(
         "name",
@@ -320,11 +320,11 @@ const SPAN: &[Field] = &[
     block("status", &[text("code"), text("description")]),
 ];
 
-const CONDITIONS: &[Field] = &[text("context"), ottl("conditions")];
+const CONDITIONS: &[FieldMapping] = &[text("context"), ottl("conditions")];
 
 const OLD_FILTER: &str = "rewrite it as OTTL conditions, such as `metric: ['name == \"up\"']`";
 
-const FILTER: &[Field] = &[
+const FILTER: &[FieldMapping] = &[
     text("error_mode").default("ignore"),
     block("traces", &[texts("span"), texts("spanevent")]),
     block(
@@ -350,7 +350,7 @@ const FILTER: &[Field] = &[
     blocks("log_conditions", CONDITIONS),
 ];
 
-const TRANSFORM: &[Field] = &[
+const TRANSFORM: &[FieldMapping] = &[
     text("error_mode").default("ignore"),
     custom("trace_statements", |converter, map, body| {
         statements(converter, map, "trace_statements", body)
@@ -364,29 +364,32 @@ const TRANSFORM: &[Field] = &[
 ];
 
 /// Converts statement groups. A plain list of statements becomes one group.
-fn statements(converter: &mut Converter, processor: &Node, key: &str, body: &mut Body) {
-    const GROUP: &[Field] = &[
+fn statements(converter: &mut Converter, processor: &YamlNode, key: &str, body: &mut BlockBody) {
+    const GROUP: &[FieldMapping] = &[
         text("context"),
         ottl("statements"),
         ottl("conditions"),
         text("error_mode"),
     ];
-    let groups = processor.get(key).map(Node::elements).unwrap_or_default();
+    let groups = processor
+        .get(key)
+        .map(YamlNode::elements)
+        .unwrap_or_default();
     let (maps, alone): (Vec<_>, Vec<_>) = groups
         .iter()
-        .partition(|group| matches!(group.content, Content::Map(_)));
+        .partition(|group| matches!(group.content, NodeContent::Map(_)));
     for group in maps {
         let group = converter.convert(GROUP, group);
         body.block(key, group);
     }
     if !alone.is_empty() {
-        let mut group = Body::default();
+        let mut group = BlockBody::default();
         group.set("statements", converter.ottl(alone));
         body.block(key, group);
     }
 }
 
-const RESOURCEDETECTION: &[Field] = &[
+const RESOURCEDETECTION: &[FieldMapping] = &[
     custom("detectors", detectors),
     boolean("override").default("true"),
     duration("timeout").default("5s"),
@@ -409,14 +412,14 @@ const RESOURCEDETECTION: &[Field] = &[
 ];
 
 /// Converts the detector list. Two detectors have different names in the result.
-fn detectors(converter: &mut Converter, processor: &Node, body: &mut Body) {
+fn detectors(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody) {
     let detectors = processor
         .get("detectors")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default();
     let names = detectors
         .iter()
-        .filter_map(Node::text)
+        .filter_map(YamlNode::text)
         .map(|name| match name {
             "elastic_beanstalk" => quote("elasticbeanstalk"),
             "k8snode" => quote("kubernetes_node"),

@@ -3,22 +3,22 @@
 
 use super::{ComponentSource, parts};
 use crate::{
-    body::{Block, Body, label_in, list},
+    body::{BlockBody, GeneratedBlock, label_in, list},
     prometheus::{self, GeneratedComponents},
     table::{
-        Converter, Field, boolean, custom, duration, elsewhere, group, ignored, map, text,
+        Converter, FieldMapping, boolean, custom, duration, elsewhere, group, ignored, map, text,
         unsupported, within,
     },
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 /// Builds the receiver's scrape jobs, which forward to it.
 pub(super) fn scrapes(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
-    _: &mut Body,
-) -> Vec<Block> {
-    const CONFIG: &[Field] = &[
+    _: &mut BlockBody,
+) -> Vec<GeneratedBlock> {
+    const CONFIG: &[FieldMapping] = &[
         group("global", prometheus::GLOBALS),
         elsewhere("scrape_configs"),
     ];
@@ -30,7 +30,7 @@ pub(super) fn scrapes(
     let mut parts = GeneratedComponents::default();
     for job in config
         .get("scrape_configs")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default()
     {
         let label = label_in(source.label, job.text_of("job_name"));
@@ -49,7 +49,7 @@ pub(super) fn scrapes(
 const SENT: &str = "data is queued in the WAL, and requests are sized automatically";
 
 /// The settings for translating OTLP to series. The endpoint settings follow below.
-pub(super) const EXPORTER: &[Field] = &[
+pub(super) const EXPORTER: &[FieldMapping] = &[
     boolean("add_metric_suffixes").default("true"),
     group(
         "resource_to_telemetry_conversion",
@@ -84,7 +84,7 @@ pub(super) const EXPORTER: &[Field] = &[
     ignored("wal", SENT),
 ];
 
-const WRITE: &[Field] = &[
+const WRITE: &[FieldMapping] = &[
     map("external_labels"),
     within(
         "endpoint",
@@ -98,8 +98,8 @@ const WRITE: &[Field] = &[
     ),
 ];
 
-pub(super) fn tls(converter: &mut Converter, exporter: &Node, body: &mut Body) {
-    const TLS: &[Field] = &[
+pub(super) fn tls(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
+    const TLS: &[FieldMapping] = &[
         text("ca_pem"),
         text("ca_file"),
         text("cert_pem"),
@@ -121,13 +121,17 @@ pub(super) fn tls(converter: &mut Converter, exporter: &Node, body: &mut Body) {
 pub(super) fn write(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
-    exporter: &mut Body,
-) -> Vec<Block> {
+    exporter: &mut BlockBody,
+) -> Vec<GeneratedBlock> {
     let receiver = format!("prometheus.remote_write.{}.receiver", source.label);
     exporter.set("forward_to", list(&[receiver]));
     let mut write = converter.part(WRITE, source.settings);
     authorize(converter, source, "prometheus.remote_write", &mut write);
-    vec![Block::new("prometheus.remote_write", source.label, write)]
+    vec![GeneratedBlock::new(
+        "prometheus.remote_write",
+        source.label,
+        write,
+    )]
 }
 
 /// Adds an exporter's credentials to the `endpoint` block of its write component.
@@ -135,7 +139,7 @@ pub(super) fn authorize(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
     component: &str,
-    write: &mut Body,
+    write: &mut BlockBody,
 ) {
     let auth = source.settings.get("auth");
     let Some(name) = auth.and_then(|auth| auth.get("authenticator")) else {
@@ -162,14 +166,19 @@ pub(super) fn authorize(
 pub(super) const SIGV4: &str = "sigv4auth";
 
 /// Converts an auth extension to Prometheus HTTP client settings.
-fn credentials(converter: &mut Converter, root: &Node, id: &str, component: &str) -> Option<Body> {
-    const BASIC: &[Field] = &[text("username"), text("password"), text("password_file")];
-    const BEARER: &[Field] = &[
+fn credentials(
+    converter: &mut Converter,
+    root: &YamlNode,
+    id: &str,
+    component: &str,
+) -> Option<BlockBody> {
+    const BASIC: &[FieldMapping] = &[text("username"), text("password"), text("password_file")];
+    const BEARER: &[FieldMapping] = &[
         text("scheme").named("type"),
         text("token").named("credentials"),
         text("filename").named("credentials_file"),
     ];
-    const SIGNATURE: &[Field] = &[
+    const SIGNATURE: &[FieldMapping] = &[
         text("region"),
         text("service").named("service_name").default("aps"),
         group(
@@ -183,7 +192,7 @@ fn credentials(converter: &mut Converter, root: &Node, id: &str, component: &str
     ];
     // An extension without settings is null.
     let extension = &root.get("extensions")?.entry(id)?.value;
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     match parts(id).0 {
         "basicauth" | "basic_auth" => {
             let made = converter.part(BASIC, extension.get("client_auth")?);

@@ -7,7 +7,8 @@ use super::{
     transport::{GRPC_SERVER, HTTP_SERVER, HTTP_SETTINGS},
 };
 use crate::table::{
-    Field, also, block, boolean, bytes, duration, elsewhere, group, ignored, number, section, text,
+    FieldMapping, also, block, boolean, bytes, duration, elsewhere, group, ignored, number,
+    section, text,
 };
 
 pub(super) const ALL: &[CollectorComponent] = &[
@@ -70,7 +71,7 @@ const TRACES: &[&str] = &["traces"];
 const fn receiver(
     names: &'static [&'static str],
     component: &'static str,
-    fields: &'static [Field],
+    fields: &'static [FieldMapping],
     signals: &'static [&'static str],
 ) -> CollectorComponent {
     CollectorComponent {
@@ -82,7 +83,7 @@ const fn receiver(
     }
 }
 
-const OTLP: &[Field] = &[group(
+const OTLP: &[FieldMapping] = &[group(
     "protocols",
     &[
         section(
@@ -109,7 +110,7 @@ const OTLP: &[Field] = &[group(
     ],
 )];
 
-const JAEGER: &[Field] = &[block(
+const JAEGER: &[FieldMapping] = &[block(
     "protocols",
     &[
         section(
@@ -151,14 +152,14 @@ const JAEGER: &[Field] = &[block(
     ],
 )];
 
-const DATAGRAMS: &[Field] = &[
+const DATAGRAMS: &[FieldMapping] = &[
     number("queue_size").default("1000"),
     bytes("max_packet_size").default("65KiB").absent("65000B"),
     number("workers").default("10"),
     bytes("socket_buffer_size"),
 ];
 
-const ZIPKIN: &[Field] = &[
+const ZIPKIN: &[FieldMapping] = &[
     text("endpoint")
         .default("0.0.0.0:9411")
         .absent("localhost:9411"),
@@ -166,7 +167,7 @@ const ZIPKIN: &[Field] = &[
     also(HTTP_SERVER),
 ];
 
-const DATADOG: &[Field] = &[
+const DATADOG: &[FieldMapping] = &[
     text("endpoint").default("localhost:8126"),
     number("trace_id_cache_size").absent("100"),
     group("logs", &[boolean("decode_json_message").default("true")]),
@@ -198,12 +199,12 @@ const DATADOG: &[Field] = &[
     also(HTTP_SERVER),
 ];
 
-const INFLUXDB: &[Field] = &[
+const INFLUXDB: &[FieldMapping] = &[
     text("endpoint").default("localhost:8086"),
     also(HTTP_SERVER),
 ];
 
-const SPLUNK: &[Field] = &[
+const SPLUNK: &[FieldMapping] = &[
     text("endpoint").default("localhost:8088"),
     also(HTTP_SETTINGS),
     duration("idle_timeout").default("1m").absent("0s"),

@@ -1,15 +1,15 @@
 //! Converts the Collector's common client and server settings.
 
 use crate::{
-    body::Body,
+    body::BlockBody,
     table::{
-        Converter, Field, also, block, boolean, bytes, custom, duration, map, mebibytes, number,
-        section, text, texts,
+        Converter, FieldMapping, also, block, boolean, bytes, custom, duration, map, mebibytes,
+        number, section, text, texts,
     },
-    yaml::Node,
+    yaml::YamlNode,
 };
 
-const CERTIFICATES: &[Field] = &[
+const CERTIFICATES: &[FieldMapping] = &[
     text("ca_pem"),
     text("ca_file"),
     text("cert_pem"),
@@ -25,9 +25,9 @@ const CERTIFICATES: &[Field] = &[
     boolean("include_insecure_cipher_suites"),
 ];
 
-pub(super) const SERVER_TLS: &[Field] = &[also(CERTIFICATES), text("client_ca_file")];
+pub(super) const SERVER_TLS: &[FieldMapping] = &[also(CERTIFICATES), text("client_ca_file")];
 
-pub(super) const CLIENT_TLS: &[Field] = &[
+pub(super) const CLIENT_TLS: &[FieldMapping] = &[
     also(CERTIFICATES),
     boolean("insecure"),
     boolean("insecure_skip_verify"),
@@ -35,7 +35,7 @@ pub(super) const CLIENT_TLS: &[Field] = &[
 ];
 
 /// Converts an `authenticator` to a reference to its component's handler.
-fn auth(converter: &mut Converter, map: &Node, body: &mut Body) {
+fn auth(converter: &mut Converter, map: &YamlNode, body: &mut BlockBody) {
     let name = map.get("auth").and_then(|auth| auth.get("authenticator"));
     refer(converter, name, "auth", body);
 }
@@ -43,9 +43,9 @@ fn auth(converter: &mut Converter, map: &Node, body: &mut Body) {
 /// Sets an argument to the handler of a converted extension.
 pub(super) fn refer(
     converter: &mut Converter,
-    name: Option<&Node>,
+    name: Option<&YamlNode>,
     argument: &str,
-    body: &mut Body,
+    body: &mut BlockBody,
 ) {
     let Some(name) = name else {
         return;
@@ -62,7 +62,7 @@ pub(super) fn refer(
     }
 }
 
-pub(super) const GRPC_SERVER: &[Field] = &[
+pub(super) const GRPC_SERVER: &[FieldMapping] = &[
     text("transport").default("tcp"),
     mebibytes("max_recv_msg_size_mib")
         .named("max_recv_msg_size")
@@ -98,14 +98,14 @@ pub(super) const GRPC_SERVER: &[Field] = &[
 ];
 
 /// By default, Collector servers have no idle or request timeouts.
-pub(super) const HTTP_SERVER: &[Field] = &[
+pub(super) const HTTP_SERVER: &[FieldMapping] = &[
     also(HTTP_SETTINGS),
     duration("idle_timeout").default("1m").absent("0s"),
     duration("read_header_timeout").default("1m").absent("0s"),
     duration("write_timeout").default("30s").absent("0s"),
 ];
 
-pub(super) const HTTP_SETTINGS: &[Field] = &[
+pub(super) const HTTP_SETTINGS: &[FieldMapping] = &[
     block("tls", SERVER_TLS),
     section(
         "cors",
@@ -124,7 +124,7 @@ pub(super) const HTTP_SETTINGS: &[Field] = &[
     custom("auth", auth),
 ];
 
-pub(super) const GRPC_CLIENT: &[Field] = &[
+pub(super) const GRPC_CLIENT: &[FieldMapping] = &[
     text("endpoint"),
     text("compression").default("gzip"),
     block("tls", CLIENT_TLS),
@@ -145,7 +145,7 @@ pub(super) const GRPC_CLIENT: &[Field] = &[
     custom("auth", auth),
 ];
 
-pub(super) const HTTP_CLIENT: &[Field] = &[
+pub(super) const HTTP_CLIENT: &[FieldMapping] = &[
     text("proxy_url"),
     text("compression").default("gzip"),
     block("tls", CLIENT_TLS),
@@ -164,7 +164,7 @@ pub(super) const HTTP_CLIENT: &[Field] = &[
     custom("auth", auth),
 ];
 
-pub(super) const QUEUE: &[Field] = &[
+pub(super) const QUEUE: &[FieldMapping] = &[
     boolean("enabled").default("true"),
     number("num_consumers").default("10"),
     number("queue_size").default("1000"),
@@ -185,7 +185,7 @@ pub(super) const QUEUE: &[Field] = &[
     ),
 ];
 
-pub(super) const RETRY: &[Field] = &[
+pub(super) const RETRY: &[FieldMapping] = &[
     boolean("enabled").default("true"),
     duration("initial_interval").default("5s"),
     number("randomization_factor").default("0.5"),

@@ -6,21 +6,21 @@
 use regex::Regex;
 
 use crate::{
-    body::{Body, list, quote},
+    body::{BlockBody, list, quote},
     table::Converter,
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 /// Returns `rule` blocks that set the labels that a job's `relabel_configs` read.
-pub(super) fn preset_rules(converter: &mut Converter, job: &Node) -> Body {
-    let rules = job.get("relabel_configs").map(Node::elements);
+pub(super) fn preset_rules(converter: &mut Converter, job: &YamlNode) -> BlockBody {
+    let rules = job.get("relabel_configs").map(YamlNode::elements);
     let rules = rules.unwrap_or_default();
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     for (label, value) in defaults(job) {
         if !rules.iter().any(|rule| reads(rule, &label)) {
             continue;
         }
-        let mut rule = Body::default();
+        let mut rule = BlockBody::default();
         // A label that discovery has set takes precedence.
         rule.set("source_labels", list(&[quote(&label)]));
         rule.set("regex", quote("^$"));
@@ -36,7 +36,7 @@ pub(super) fn preset_rules(converter: &mut Converter, job: &Node) -> Body {
     body
 }
 
-fn defaults(job: &Node) -> Vec<(String, &str)> {
+fn defaults(job: &YamlNode) -> Vec<(String, &str)> {
     let fixed = [
         ("job", "job_name", ""),
         ("__scheme__", "scheme", "http"),
@@ -45,10 +45,10 @@ fn defaults(job: &Node) -> Vec<(String, &str)> {
         ("__scrape_timeout__", "scrape_timeout", "10s"),
     ];
     let fixed = fixed.into_iter().map(|(label, key, default)| {
-        let value = job.get(key).and_then(Node::text);
+        let value = job.get(key).and_then(YamlNode::text);
         (label.to_owned(), value.unwrap_or(default))
     });
-    let params = job.get("params").map(Node::entries).unwrap_or_default();
+    let params = job.get("params").map(YamlNode::entries).unwrap_or_default();
     let params = params.iter().filter_map(|param| {
         let first = param.value.elements().first()?.text()?;
         Some((format!("__param_{}", param.key), first))
@@ -56,8 +56,8 @@ fn defaults(job: &Node) -> Vec<(String, &str)> {
     fixed.chain(params).collect()
 }
 
-fn reads(rule: &Node, label: &str) -> bool {
-    let sources = rule.get("source_labels").map(Node::elements);
+fn reads(rule: &YamlNode, label: &str) -> bool {
+    let sources = rule.get("source_labels").map(YamlNode::elements);
     let mut sources = sources.unwrap_or_default().iter();
     sources.any(|source| source.text() == Some(label))
         || match rule.text_of("action").to_lowercase().as_str() {
@@ -67,7 +67,7 @@ fn reads(rule: &Node, label: &str) -> bool {
         }
 }
 
-fn removes(rule: &Node, label: &str) -> bool {
+fn removes(rule: &YamlNode, label: &str) -> bool {
     match rule.text_of("action").to_lowercase().as_str() {
         "labeldrop" => matches_name(rule, label) == Some(true),
         "labelkeep" => matches_name(rule, label) == Some(false),
@@ -76,8 +76,8 @@ fn removes(rule: &Node, label: &str) -> bool {
 }
 
 /// Whether a rule's regular expression matches a label name, or `None` if it is invalid.
-fn matches_name(rule: &Node, label: &str) -> Option<bool> {
-    let pattern = rule.get("regex").and_then(Node::text).unwrap_or("(.*)");
+fn matches_name(rule: &YamlNode, label: &str) -> Option<bool> {
+    let pattern = rule.get("regex").and_then(YamlNode::text).unwrap_or("(.*)");
     let pattern = syntax::pattern::translate(pattern).ok()?;
     Some(
         Regex::new(&format!("^(?:{pattern})$"))

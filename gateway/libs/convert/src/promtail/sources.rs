@@ -6,20 +6,20 @@ pub(super) use services::convert as services;
 
 use super::JobConversion;
 use crate::{
-    body::{Block, Body, quote},
+    body::{BlockBody, GeneratedBlock, quote},
     discovery::{DOCKER, numbered},
     http_client::{CLIENT, TLS},
     table::{
-        Converter, Field, also, block, boolean, bytes, duration, elsewhere, ignored, map, moved,
-        number, text, unsupported,
+        Converter, FieldMapping, also, block, boolean, bytes, duration, elsewhere, ignored, map,
+        moved, number, text, unsupported,
     },
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 pub(super) const MISSING: &str =
     "keep this job in Promtail or Alloy and push to a `loki.source.api` in Corten";
 
-const JOURNAL: &[Field] = &[
+const JOURNAL: &[FieldMapping] = &[
     boolean("json").named("format_as_json"),
     duration("max_age").default("7h"),
     text("path"),
@@ -27,7 +27,7 @@ const JOURNAL: &[Field] = &[
     map("labels"),
 ];
 
-const SYSLOG: &[Field] = &[
+const SYSLOG: &[FieldMapping] = &[
     text("listen_address").named("address"),
     text("listen_protocol").named("protocol").default("tcp"),
     duration("idle_timeout").default("120s"),
@@ -54,13 +54,13 @@ const SYSLOG: &[Field] = &[
     ),
 ];
 
-const GELF: &[Field] = &[
+const GELF: &[FieldMapping] = &[
     text("listen_address").default("0.0.0.0:12201"),
     boolean("use_incoming_timestamp"),
     elsewhere("labels"),
 ];
 
-const PUSH: &[Field] = &[
+const PUSH: &[FieldMapping] = &[
     elsewhere("server"),
     map("labels"),
     boolean("use_incoming_timestamp"),
@@ -69,7 +69,7 @@ const PUSH: &[Field] = &[
         .default("100MiB"),
 ];
 
-const SERVER_TLS: &[Field] = &[
+const SERVER_TLS: &[FieldMapping] = &[
     text("cert").named("cert_pem"),
     text("cert_file"),
     text("key").named("key_pem"),
@@ -79,7 +79,7 @@ const SERVER_TLS: &[Field] = &[
     text("client_ca"),
 ];
 
-const HTTP: &[Field] = &[
+const HTTP: &[FieldMapping] = &[
     text("http_listen_address").named("listen_address"),
     number("http_listen_port").named("listen_port"),
     number("http_listen_conn_limit").named("conn_limit"),
@@ -89,7 +89,7 @@ const HTTP: &[Field] = &[
     block("http_tls_config", SERVER_TLS).named("tls"),
 ];
 
-const GRPC: &[Field] = &[
+const GRPC: &[FieldMapping] = &[
     text("grpc_listen_address").named("listen_address"),
     number("grpc_listen_port").named("listen_port"),
     number("grpc_listen_conn_limit").named("conn_limit"),
@@ -105,7 +105,7 @@ const GRPC: &[Field] = &[
 const NO_EQUIVALENT: &str = "`loki.source.api` has no equivalent setting";
 const FOR_ALL: &str = "it is set for the whole process in the `logging` block";
 
-const REFUSED: &[Field] = &[
+const REFUSED: &[FieldMapping] = &[
     unsupported("http_listen_network", NO_EQUIVALENT),
     unsupported("grpc_listen_network", NO_EQUIVALENT),
     unsupported(
@@ -145,7 +145,7 @@ pub(super) fn journal(job: &mut JobConversion<'_>, converter: &mut Converter) {
         return;
     };
     let mut source = converter.convert(JOURNAL, &journal.value);
-    let mut position = Body::default();
+    let mut position = BlockBody::default();
     position.set("file", job.positions(converter));
     position.set("name", quote(job.node.text_of("job_name")));
     source.block("legacy_position", position);
@@ -154,8 +154,11 @@ pub(super) fn journal(job: &mut JobConversion<'_>, converter: &mut Converter) {
 }
 
 /// Sets a source's static labels with relabel rules, for components that have no `labels` argument.
-fn set_labels(job: &mut JobConversion<'_>, converter: &mut Converter, source: &Node) {
-    let labels = source.get("labels").map(Node::entries).unwrap_or_default();
+fn set_labels(job: &mut JobConversion<'_>, converter: &mut Converter, source: &YamlNode) {
+    let labels = source
+        .get("labels")
+        .map(YamlNode::entries)
+        .unwrap_or_default();
     for label in labels {
         if !job.targets.is_empty() {
             // The rules would also apply to the job's files.
@@ -167,7 +170,7 @@ fn set_labels(job: &mut JobConversion<'_>, converter: &mut Converter, source: &N
             converter.report.warn(label.line, message);
             continue;
         }
-        let mut rule = Body::default();
+        let mut rule = BlockBody::default();
         rule.set("target_label", quote(&label.key));
         // In a replacement, `$` starts a capture group reference.
         let value = converter.text(&label.value).replace('$', "$$");
@@ -180,7 +183,7 @@ pub(super) fn push_api(job: &mut JobConversion<'_>, converter: &mut Converter) {
     let Some(push) = job.node.entry("loki_push_api") else {
         return;
     };
-    let mut source = Body::default();
+    let mut source = BlockBody::default();
     servers(converter, &push.value, &mut source);
     source.append(converter.convert(PUSH, &push.value));
     connect(job, converter, &mut source);
@@ -188,9 +191,9 @@ pub(super) fn push_api(job: &mut JobConversion<'_>, converter: &mut Converter) {
 }
 
 /// Converts server settings to `http` and `grpc` blocks.
-fn servers(converter: &mut Converter, settings: &Node, source: &mut Body) {
-    const SERVER: &[Field] = &[also(REFUSED), also(HTTP), also(GRPC)];
-    let nothing = Node::empty(settings.line);
+fn servers(converter: &mut Converter, settings: &YamlNode, source: &mut BlockBody) {
+    const SERVER: &[FieldMapping] = &[also(REFUSED), also(HTTP), also(GRPC)];
+    let nothing = YamlNode::empty(settings.line);
     let server = settings.get("server").unwrap_or(&nothing);
     converter.convert(SERVER, server);
     source.block("http", converter.part(HTTP, server));
@@ -204,7 +207,7 @@ pub(super) fn syslog(job: &mut JobConversion<'_>, converter: &mut Converter) {
     let Some(syslog) = job.node.entry("syslog") else {
         return;
     };
-    let mut source = Body::default();
+    let mut source = BlockBody::default();
     source.block("listener", converter.convert(SYSLOG, &syslog.value));
     connect(job, converter, &mut source);
     job.push("loki.source.syslog", source);
@@ -222,16 +225,17 @@ pub(super) fn gelf(job: &mut JobConversion<'_>, converter: &mut Converter) {
 
 /// Adds a discovery component and a source for each Docker daemon.
 pub(super) fn docker(job: &mut JobConversion<'_>, converter: &mut Converter) {
-    const READ: &[Field] = &[text("host"), duration("refresh_interval").default("60s")];
+    const READ: &[FieldMapping] = &[text("host"), duration("refresh_interval").default("60s")];
     let engines = job
         .node
         .get("docker_sd_configs")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default();
     for (at, engine) in engines.iter().enumerate() {
         let label = numbered(&job.label, at);
         let find = converter.convert(DOCKER, engine);
-        job.body.push(Block::new("discovery.docker", &label, find));
+        job.body
+            .push(GeneratedBlock::new("discovery.docker", &label, find));
         let mut read = converter.part(READ, engine);
         read.set("targets", format!("discovery.docker.{label}.targets"));
         let client = converter.part(CLIENT, engine);
@@ -241,12 +245,12 @@ pub(super) fn docker(job: &mut JobConversion<'_>, converter: &mut Converter) {
         read.set("legacy_positions_file", job.positions(converter));
         connect(job, converter, &mut read);
         job.body
-            .push(Block::new("loki.source.docker", &label, read));
+            .push(GeneratedBlock::new("loki.source.docker", &label, read));
     }
 }
 
 /// Sets a source's receivers and relabel rules.
-fn connect(job: &mut JobConversion<'_>, converter: &mut Converter, source: &mut Body) {
+fn connect(job: &mut JobConversion<'_>, converter: &mut Converter, source: &mut BlockBody) {
     source.set("forward_to", job.receivers(converter));
     if let Some(rules) = job.rules(converter) {
         source.set("relabel_rules", format!("{rules}.rules"));

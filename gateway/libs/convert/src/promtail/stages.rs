@@ -1,16 +1,16 @@
 //! Converts Promtail pipeline stages.
 
 use crate::{
-    body::{Body, quote},
+    body::{BlockBody, quote},
     table::{
-        Converter, Field, boolean, bytes, custom, duration, elsewhere, group, map, number, text,
-        texts,
+        Converter, FieldMapping, boolean, bytes, custom, duration, elsewhere, group, map, number,
+        text, texts,
     },
-    yaml::{Content, Node},
+    yaml::{NodeContent, YamlNode},
 };
 
 /// A stage's name, its block name and its keys.
-type Stage = (&'static str, &'static str, &'static [Field]);
+type Stage = (&'static str, &'static str, &'static [FieldMapping]);
 
 const STAGES: &[Stage] = &[
     (
@@ -146,7 +146,7 @@ const VALUES: &[(&str, &str)] = &[
 ];
 
 /// Adds a list of stages to a component or block.
-pub(super) fn convert(converter: &mut Converter, stages: &Node, body: &mut Body) {
+pub(super) fn convert(converter: &mut Converter, stages: &YamlNode, body: &mut BlockBody) {
     for stage in stages.elements() {
         let [entry] = stage.entries() else {
             let message = "a stage must be a map with a single key, such as `- docker: {}`";
@@ -164,7 +164,7 @@ pub(super) fn convert(converter: &mut Converter, stages: &Node, body: &mut Body)
                 body.block(block, inner);
             }
         } else if let Some((_, block)) = VALUES.iter().find(|(key, _)| *key == name) {
-            let mut inner = Body::default();
+            let mut inner = BlockBody::default();
             inner.set("values", values(converter, value));
             body.block(block, inner);
         } else if name == "metrics" {
@@ -183,23 +183,26 @@ pub(super) fn convert(converter: &mut Converter, stages: &Node, body: &mut Body)
     }
 }
 
-fn values(converter: &mut Converter, value: &Node) -> String {
+fn values(converter: &mut Converter, value: &YamlNode) -> String {
     let kind = match value.content {
-        Content::Map(_) => crate::table::FieldKind::Map,
+        NodeContent::Map(_) => crate::table::FieldKind::Map,
         _ => crate::table::FieldKind::Texts,
     };
     converter.collection(kind, value)
 }
 
-fn nested(converter: &mut Converter, stage: &Node, body: &mut Body) {
+fn nested(converter: &mut Converter, stage: &YamlNode, body: &mut BlockBody) {
     if let Some(stages) = stage.get("stages") {
         convert(converter, stages, body);
     }
 }
 
 /// Converts `source`, which is a name or a list of names.
-fn sources(converter: &mut Converter, stage: &Node, body: &mut Body) {
-    let sources = stage.get("source").map(Node::elements).unwrap_or_default();
+fn sources(converter: &mut Converter, stage: &YamlNode, body: &mut BlockBody) {
+    let sources = stage
+        .get("source")
+        .map(YamlNode::elements)
+        .unwrap_or_default();
     let mut names = Vec::new();
     for source in sources {
         match source.text() {
@@ -215,7 +218,7 @@ fn sources(converter: &mut Converter, stage: &Node, body: &mut Body) {
 }
 
 /// Converts a size to a number of bytes.
-fn partial_size(converter: &mut Converter, stage: &Node, body: &mut Body) {
+fn partial_size(converter: &mut Converter, stage: &YamlNode, body: &mut BlockBody) {
     let size: Result<syntax::ByteSize, _> = stage.text_of("max_partial_line_size").parse();
     match size {
         Ok(size) => body.set("max_partial_line_size", size.bytes().to_string()),
@@ -228,7 +231,7 @@ fn partial_size(converter: &mut Converter, stage: &Node, body: &mut Body) {
 
 /// The keys of all metric types. Promtail's default prefix is written explicitly to keep the metric
 /// names.
-const METRIC: &[Field] = &[
+const METRIC: &[FieldMapping] = &[
     text("description"),
     text("source"),
     text("prefix").absent("promtail_custom_"),
@@ -250,8 +253,8 @@ const METRIC: &[Field] = &[
     ),
 ];
 
-fn metrics(converter: &mut Converter, metrics: &Node) -> Body {
-    let mut body = Body::default();
+fn metrics(converter: &mut Converter, metrics: &YamlNode) -> BlockBody {
+    let mut body = BlockBody::default();
     let mut entries: Vec<_> = metrics.entries().iter().collect();
     entries.sort_by_key(|entry| &entry.key);
     for entry in entries {
@@ -261,7 +264,7 @@ fn metrics(converter: &mut Converter, metrics: &Node) -> Body {
             converter.report.error(entry.line, message);
             continue;
         }
-        let mut metric = Body::default();
+        let mut metric = BlockBody::default();
         metric.set("name", quote(&entry.key));
         metric.append(converter.convert(METRIC, &entry.value));
         body.block(&format!("metric.{kind}"), metric);

@@ -2,17 +2,17 @@
 //! external labels.
 
 use crate::{
-    body::{Block, Body, label},
+    body::{BlockBody, GeneratedBlock, label},
     discovery::numbered,
     http_client::CLIENT,
     table::{
-        Converter, Field, also, bytes, custom, duration, elsewhere, group, ignored, map, number,
-        text,
+        Converter, FieldMapping, also, bytes, custom, duration, elsewhere, group, ignored, map,
+        number, text,
     },
-    yaml::Node,
+    yaml::YamlNode,
 };
 
-const ENDPOINT: &[Field] = &[
+const ENDPOINT: &[FieldMapping] = &[
     text("name"),
     text("url"),
     duration("batchwait").named("batch_wait").default("1s"),
@@ -40,9 +40,9 @@ const ENDPOINT: &[Field] = &[
     ignored("stream_lag_labels", "Corten has no stream lag metric"),
 ];
 
-const LIMITS: &[Field] = &[number("max_streams")];
+const LIMITS: &[FieldMapping] = &[number("max_streams")];
 
-fn retry(_: &mut Converter, client: &Node, body: &mut Body) {
+fn retry(_: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
     if client.text_of("drop_rate_limited_batches") == "true" {
         body.set("retry_on_http_429", "false");
     }
@@ -51,10 +51,13 @@ fn retry(_: &mut Converter, client: &Node, body: &mut Body) {
 /// Returns the write components and their receivers.
 pub(super) fn components(
     converter: &mut Converter,
-    root: &Node,
+    root: &YamlNode,
     prefix: &str,
-) -> (Vec<Block>, Vec<String>) {
-    let clients = root.get("clients").map(Node::elements).unwrap_or_default();
+) -> (Vec<GeneratedBlock>, Vec<String>) {
+    let clients = root
+        .get("clients")
+        .map(YamlNode::elements)
+        .unwrap_or_default();
     // The deprecated `client` key is used in addition to `clients`.
     let single = root
         .get("client")
@@ -62,7 +65,7 @@ pub(super) fn components(
     let (mut blocks, mut receivers) = (Vec::new(), Vec::new());
     for (at, client) in clients.iter().chain(single).enumerate() {
         let label = numbered(&label(prefix), at);
-        blocks.push(Block::new(
+        blocks.push(GeneratedBlock::new(
             "loki.write",
             &label,
             write(converter, client, root),
@@ -77,8 +80,8 @@ pub(super) fn components(
     (blocks, receivers)
 }
 
-fn write(converter: &mut Converter, client: &Node, root: &Node) -> Body {
-    let mut write = Body::default();
+fn write(converter: &mut Converter, client: &YamlNode, root: &YamlNode) -> BlockBody {
+    let mut write = BlockBody::default();
     let endpoint = converter.convert(ENDPOINT, client);
     write.block("endpoint", endpoint);
     let labels = client.get("external_labels");

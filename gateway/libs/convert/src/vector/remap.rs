@@ -11,13 +11,13 @@ use super::{
     vrl::{self, VrlExpr, VrlStatement},
 };
 use crate::{
-    body::{Body, quote},
+    body::{BlockBody, quote},
     events::{self, name},
-    report::Level,
+    report::DiagnosticLevel,
     scalar::VariableSyntax,
     table::{Converter, sorted_object},
     timestamp,
-    yaml::Node,
+    yaml::YamlNode,
 };
 
 /// Fields that sources set. A parsed line overrides them only if it has the same key.
@@ -33,7 +33,7 @@ const ROLLED_BACK: Inexact =
     "Vector undoes it if a parser in this program fails, but the result applies it to every line";
 
 /// Parses a program into statements with their line numbers in the file.
-pub(super) fn statements(program: &Node) -> Vec<(usize, VrlStatement)> {
+pub(super) fn statements(program: &YamlNode) -> Vec<(usize, VrlStatement)> {
     let text = program.text().unwrap_or_default();
     // A multi-line string starts on the line after its opening marker.
     let first = program.line + usize::from(text.contains('\n'));
@@ -55,7 +55,7 @@ struct RemapConverter<'a> {
     variables: VariableSyntax,
     /// The VRL variables that hold a pattern or a parser's result.
     bindings: Vec<(String, VrlExpr)>,
-    stages: &'a mut Body,
+    stages: &'a mut BlockBody,
 }
 
 /// Adds the stages for a program, and reports an error for each statement that is not exact.
@@ -63,8 +63,8 @@ pub(super) fn stages(
     vector: &VectorTopology<'_>,
     converter: &mut Converter,
     label: &str,
-    program: &Node,
-    stages: &mut Body,
+    program: &YamlNode,
+    stages: &mut BlockBody,
 ) {
     let statements = statements(program);
     let mut remap = RemapConverter {
@@ -87,7 +87,7 @@ pub(super) fn stages(
     for (line, statement) in statements {
         if matches!(&statement, VrlStatement::Do(VrlExpr::Call(call, _)) if call == "log") {
             let message = "`log` is ignored: stages do not write log messages";
-            converter.report.add(Level::Info, line, message);
+            converter.report.add(DiagnosticLevel::Info, line, message);
         } else if let Err(reason) = remap.statement(&statement) {
             let message = format!(
                 "this statement is not converted: {reason}; rewrite it in `loki.process.{label}`"
@@ -216,7 +216,7 @@ impl RemapConverter<'_> {
         if keys.is_empty() {
             return Ok(());
         }
-        let mut stage = Body::default();
+        let mut stage = BlockBody::default();
         let object = |format: fn(&str) -> String| {
             let keys = keys.iter();
             sorted_object(
@@ -252,7 +252,7 @@ impl RemapConverter<'_> {
 
     /// Replaces the line with an extracted value, if that exists.
     fn output(&mut self, source: &str) {
-        let mut stage = Body::default();
+        let mut stage = BlockBody::default();
         stage.set("source", quote(source));
         self.stages.block("stage.output", stage);
     }

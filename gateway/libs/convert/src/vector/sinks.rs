@@ -2,15 +2,15 @@
 
 use super::{QUEUED_IN_WAL, VectorTopology, block, template};
 use crate::{
-    body::{Body, label, list, quote},
+    body::{BlockBody, label, list, quote},
     events::{self, label_name, name},
-    report::Level,
+    report::DiagnosticLevel,
     table::{
-        Converter, Field, also, custom, duration, elsewhere, ignored, map, moved, sorted_object,
-        text, unsupported, within,
+        Converter, FieldMapping, also, custom, duration, elsewhere, ignored, map, moved,
+        sorted_object, text, unsupported, within,
     },
-    wiring::{Consumer, DataModel},
-    yaml::{Entry, Node},
+    wiring::{DataConsumer, DataModel},
+    yaml::{MapEntry, YamlNode},
 };
 
 /// Alternatives for common sinks that have no equivalent.
@@ -41,7 +41,7 @@ const OWN_METRICS: &str =
 /// The field that holds all pod labels.
 pub(super) const POD_LABELS: &str = "kubernetes.pod_labels";
 
-const COMMON: &[Field] = &[
+const COMMON: &[FieldMapping] = &[
     elsewhere("type"),
     elsewhere("inputs"),
     ignored("acknowledgements", QUEUED_IN_WAL),
@@ -55,7 +55,7 @@ const COMMON: &[Field] = &[
 ];
 
 /// Returns a sink's consumer for this kind of data, or `None` if it has none.
-pub(super) fn consumer(sink: &Entry, form: DataModel) -> Option<Consumer> {
+pub(super) fn consumer(sink: &MapEntry, form: DataModel) -> Option<DataConsumer> {
     let key = label(&sink.key);
     let (form, component) = match (sink.value.text_of("type"), form.describe()) {
         ("loki", "logs") => (DataModel::Lines, "loki.process"),
@@ -64,7 +64,7 @@ pub(super) fn consumer(sink: &Entry, form: DataModel) -> Option<Consumer> {
         ("console", _) => (form, console(form)),
         _ => return None,
     };
-    Some(Consumer::new(form, component, &key))
+    Some(DataConsumer::new(form, component, &key))
 }
 
 /// The components that print data, and their receiver exports.
@@ -85,7 +85,7 @@ fn console(form: DataModel) -> &'static str {
 pub(super) fn convert<'a>(
     vector: &mut VectorTopology<'a>,
     converter: &mut Converter,
-    sink: &'a Entry,
+    sink: &'a MapEntry,
 ) {
     match converter.constant(&sink.value, "type") {
         "loki" => loki(vector, converter, sink),
@@ -102,17 +102,21 @@ pub(super) fn convert<'a>(
                 if vector.wiring.names(&format!("{component}.{key}.{port}")) {
                     vector
                         .wiring
-                        .sink(block(component, &sink.key, Body::default()));
+                        .sink(block(component, &sink.key, BlockBody::default()));
                 }
             }
         }
         "blackhole" => {
             let message = format!("`{}` is ignored: it discards all events", sink.key);
-            converter.report.add(Level::Info, sink.line, message);
+            converter
+                .report
+                .add(DiagnosticLevel::Info, sink.line, message);
         }
         "prometheus_exporter" if vector.exposes_own_metrics(sink) => {
             let message = format!("`{}` is ignored: {OWN_METRICS}", sink.key);
-            converter.report.add(Level::Info, sink.line, message);
+            converter
+                .report
+                .add(DiagnosticLevel::Info, sink.line, message);
         }
         kind => {
             let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == kind);
@@ -127,12 +131,12 @@ pub(super) fn convert<'a>(
 }
 
 /// Returns the templates in a sink's labels, structured metadata and tenant.
-pub(super) fn templates(sink: &Node) -> impl Iterator<Item = &str> {
+pub(super) fn templates(sink: &YamlNode) -> impl Iterator<Item = &str> {
     let maps = ["labels", "structured_metadata"]
         .into_iter()
         .filter_map(|key| sink.get(key));
     let values = maps
-        .flat_map(Node::entries)
+        .flat_map(YamlNode::entries)
         .filter(|entry| !entry.key.contains('*'));
     values
         .filter_map(|entry| entry.value.text())
@@ -140,14 +144,14 @@ pub(super) fn templates(sink: &Node) -> impl Iterator<Item = &str> {
 }
 
 /// Whether a sink encodes all fields of an event rather than only its message.
-pub(super) fn encodes_fields(sink: &Entry) -> bool {
+pub(super) fn encodes_fields(sink: &MapEntry) -> bool {
     let codec = sink.value.get("encoding").map(|it| it.text_of("codec"));
     matches!(sink.value.text_of("type"), "loki" | "console")
         && !matches!(codec, None | Some("text" | "raw_message"))
 }
 
 /// Reports a `tenant_id` template that cannot be converted.
-fn check_tenant(converter: &mut Converter, sink: &Node) {
+fn check_tenant(converter: &mut Converter, sink: &YamlNode) {
     if let Some(tenant) = sink.get("tenant_id")
         && tenant
             .text()
@@ -158,13 +162,17 @@ fn check_tenant(converter: &mut Converter, sink: &Node) {
     }
 }
 
-fn convert_settings(converter: &mut Converter, fields: &'static [Field], sink: &Node) -> Body {
+fn convert_settings(
+    converter: &mut Converter,
+    fields: &'static [FieldMapping],
+    sink: &YamlNode,
+) -> BlockBody {
     converter.convert(&[also(COMMON), also(fields)], sink)
 }
 
 /// Converts a client's credentials.
-pub(super) fn auth(converter: &mut Converter, client: &Node, body: &mut Body) {
-    const BASIC: &[Field] = &[
+pub(super) fn auth(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
+    const BASIC: &[FieldMapping] = &[
         elsewhere("strategy"),
         text("user").named("username"),
         text("password"),
@@ -178,7 +186,7 @@ pub(super) fn auth(converter: &mut Converter, client: &Node, body: &mut Body) {
             body.block("basic_auth", credentials);
         }
         "bearer" => {
-            let mut authorization = Body::default();
+            let mut authorization = BlockBody::default();
             let token = auth.get("token").cloned().unwrap_or_default();
             authorization.set("type", quote("Bearer"));
             authorization.set("credentials", converter.text(&token));
@@ -191,7 +199,7 @@ pub(super) fn auth(converter: &mut Converter, client: &Node, body: &mut Body) {
     }
 }
 
-const TLS: &[Field] = &[
+const TLS: &[FieldMapping] = &[
     text("ca_file"),
     text("crt_file").named("cert_file"),
     text("key_file"),
@@ -207,16 +215,16 @@ const TLS: &[Field] = &[
 ];
 
 /// Converts TLS settings for a Prometheus-style HTTP client.
-pub(super) fn tls(converter: &mut Converter, client: &Node, body: &mut Body) {
+pub(super) fn tls(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
     let made = client_tls(converter, client);
     if !made.is_empty() {
         body.block("tls_config", made);
     }
 }
 
-fn client_tls(converter: &mut Converter, client: &Node) -> Body {
+fn client_tls(converter: &mut Converter, client: &YamlNode) -> BlockBody {
     let Some(tls) = client.get("tls") else {
-        return Body::default();
+        return BlockBody::default();
     };
     let mut made = converter.convert(TLS, tls);
     if tls.text_of("verify_certificate") == "false" {
@@ -233,10 +241,10 @@ fn client_tls(converter: &mut Converter, client: &Node) -> Body {
 }
 
 /// Converts the request headers. Concurrency and retries are automatic.
-fn request(converter: &mut Converter, client: &Node, body: &mut Body) {
+fn request(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
     const FOUND: &str = "request concurrency adapts automatically";
     const TRIED: &str = "requests are retried until the backend accepts them";
-    const REQUEST: &[Field] = &[
+    const REQUEST: &[FieldMapping] = &[
         map("headers"),
         ignored("concurrency", FOUND),
         ignored("adaptive_concurrency", FOUND),
@@ -254,8 +262,8 @@ fn request(converter: &mut Converter, client: &Node, body: &mut Body) {
     }
 }
 
-fn loki<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'a Entry) {
-    const ENDPOINT: &[Field] = &[
+fn loki<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'a MapEntry) {
+    const ENDPOINT: &[FieldMapping] = &[
         elsewhere("endpoint"),
         elsewhere("path"),
         elsewhere("labels"),
@@ -277,20 +285,20 @@ fn loki<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
         ignored("remove_timestamp", "log lines have no named fields"),
         unsupported("proxy", "set `proxy_url` in the result"),
     ];
-    let mut endpoint = Body::default();
-    let path = sink.value.get("path").and_then(Node::text);
+    let mut endpoint = BlockBody::default();
+    let path = sink.value.get("path").and_then(YamlNode::text);
     let path = path.unwrap_or("/loki/api/v1/push");
     let url = sink.value.text_of("endpoint").trim_end_matches('/');
     endpoint.set(
         "url",
         converter.variables.expression(&format!("{url}{path}")),
     );
-    let mut stages = Body::default();
+    let mut stages = BlockBody::default();
     let tenant = template(sink.value.text_of("tenant_id"));
     match tenant.as_slice() {
         [] => {}
         [(true, path)] => {
-            let mut stage = Body::default();
+            let mut stage = BlockBody::default();
             stage.set("source", quote(&name(path)));
             stages.block("stage.tenant", stage);
         }
@@ -309,7 +317,7 @@ fn loki<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
         .wiring
         .sinks
         .push(block("loki.process", &sink.key, stages));
-    let mut write = Body::default();
+    let mut write = BlockBody::default();
     write.block("endpoint", endpoint);
     vector
         .wiring
@@ -318,8 +326,8 @@ fn loki<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
 }
 
 /// Checks the encoding. Only the `text` and `raw_message` codecs send the line unchanged.
-fn encoding(converter: &mut Converter, sink: &Entry, stages: &mut Body) {
-    const ENCODING: &[Field] = &[
+fn encoding(converter: &mut Converter, sink: &MapEntry, stages: &mut BlockBody) {
+    const ENCODING: &[FieldMapping] = &[
         elsewhere("codec"),
         elsewhere("except_fields"),
         unsupported(
@@ -339,7 +347,7 @@ fn encoding(converter: &mut Converter, sink: &Entry, stages: &mut Body) {
         let message = "this `codec` is not converted: the result sends each line as it was read, not the encoded event; only `text` and `raw_message` are exact";
         converter.report.error(encoding.line, message);
     }
-    let fields = encoding.get("except_fields").map(Node::elements);
+    let fields = encoding.get("except_fields").map(YamlNode::elements);
     for field in fields.unwrap_or_default() {
         let path = field.text().unwrap_or_default().trim_start_matches('.');
         if path == "message" {
@@ -357,8 +365,8 @@ fn encoding(converter: &mut Converter, sink: &Entry, stages: &mut Body) {
 fn keep<'a>(
     vector: &VectorTopology<'a>,
     converter: &mut Converter,
-    sink: &'a Entry,
-    stages: &mut Body,
+    sink: &'a MapEntry,
+    stages: &mut BlockBody,
 ) {
     // `source_type` is a constant only if all upstream sources have the same type.
     let kind = vector.kind_of_sources(sink);
@@ -412,7 +420,7 @@ fn keep<'a>(
                         .map(|(_, path)| format!(" .{}", name(path)))
                         .collect();
                     let text = format!("{{{{ if and true{present} }}}}{text}{{{{ end }}}}");
-                    let mut made = Body::default();
+                    let mut made = BlockBody::default();
                     made.set("source", quote(&target));
                     made.set("template", converter.variables.expression(&text));
                     stages.block("stage.template", made);
@@ -433,8 +441,8 @@ fn keep<'a>(
     }
 }
 
-fn remote_write(vector: &mut VectorTopology<'_>, converter: &mut Converter, sink: &Entry) {
-    const WRITE: &[Field] = &[
+fn remote_write(vector: &mut VectorTopology<'_>, converter: &mut Converter, sink: &MapEntry) {
+    const WRITE: &[FieldMapping] = &[
         within(
             "endpoint",
             &[
@@ -469,8 +477,8 @@ fn remote_write(vector: &mut VectorTopology<'_>, converter: &mut Converter, sink
         .push(block("prometheus.remote_write", &sink.key, write));
 }
 
-fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'a Entry) {
-    const PROTOCOL: &[Field] = &[
+fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'a MapEntry) {
+    const PROTOCOL: &[FieldMapping] = &[
         elsewhere("type"),
         elsewhere("uri"),
         elsewhere("auth"),
@@ -489,9 +497,9 @@ fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
         ),
         duration("timeout"),
     ];
-    const FIELDS: &[Field] = &[elsewhere("protocol")];
+    const FIELDS: &[FieldMapping] = &[elsewhere("protocol")];
     convert_settings(converter, FIELDS, &sink.value);
-    let nothing = Node::default();
+    let nothing = YamlNode::default();
     let protocol = sink.value.get("protocol").unwrap_or(&nothing);
     converter.convert(PROTOCOL, protocol);
     let is_lines = |kind: &&str| super::sources::form(kind) == Some(DataModel::Lines);
@@ -500,8 +508,8 @@ fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
         converter.report.error(sink.line, message);
     }
     let uri = protocol.text_of("uri");
-    let mut client = Body::default();
-    let mut exporter = Body::default();
+    let mut client = BlockBody::default();
+    let mut exporter = BlockBody::default();
     let signal = ["traces", "metrics", "logs"].into_iter().find(|signal| {
         uri.trim_end_matches('/')
             .ends_with(&format!("/v1/{signal}"))
@@ -527,7 +535,7 @@ fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
         let key = label(&sink.key);
         let (component, credentials) = match converter.constant(auth, "strategy") {
             "basic" => {
-                const BASIC: &[Field] = &[
+                const BASIC: &[FieldMapping] = &[
                     elsewhere("strategy"),
                     text("user").named("username"),
                     text("password"),
@@ -535,7 +543,7 @@ fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
                 ("otelcol.auth.basic", converter.convert(BASIC, auth))
             }
             _ => {
-                const BEARER: &[Field] = &[elsewhere("strategy"), text("token")];
+                const BEARER: &[FieldMapping] = &[elsewhere("strategy"), text("token")];
                 ("otelcol.auth.bearer", converter.convert(BEARER, auth))
             }
         };

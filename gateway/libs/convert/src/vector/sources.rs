@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use super::{VectorTopology, block};
 use crate::{
-    body::{Body, list},
-    table::{Converter, Field, also, elsewhere, ignored, section, text, unsupported},
+    body::{BlockBody, list},
+    table::{Converter, FieldMapping, also, elsewhere, ignored, section, text, unsupported},
     wiring::DataModel,
-    yaml::Entry,
+    yaml::MapEntry,
 };
 
 /// A supported source type, its data model and its conversion function.
 type Source = (
     &'static str,
     DataModel,
-    fn(&mut VectorTopology<'_>, &mut Converter, &Entry),
+    fn(&mut VectorTopology<'_>, &mut Converter, &MapEntry),
 );
 
 const SOURCES: &[Source] = &[
@@ -90,7 +90,11 @@ pub(super) fn lacks(kind: &str, path: &str) -> bool {
         }
 }
 
-pub(super) fn convert(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn convert(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    source: &MapEntry,
+) {
     let kind = converter.constant(&source.value, "type");
     match SOURCES.iter().find(|(other, ..)| *other == kind) {
         Some((.., convert)) => convert(vector, converter, source),
@@ -110,13 +114,17 @@ pub(super) fn convert(vector: &mut VectorTopology<'_>, converter: &mut Converter
 }
 
 /// The settings of every source.
-const COMMON: &[Field] = &[
+const COMMON: &[FieldMapping] = &[
     elsewhere("type"),
     ignored("acknowledgements", super::QUEUED_IN_WAL),
     ignored("data_dir", "use the `--storage.path` flag"),
 ];
 
-fn convert_settings(converter: &mut Converter, fields: &'static [Field], source: &Entry) -> Body {
+fn convert_settings(
+    converter: &mut Converter,
+    fields: &'static [FieldMapping],
+    source: &MapEntry,
+) -> BlockBody {
     converter.convert(&[also(COMMON), also(fields)], &source.value)
 }
 
@@ -126,8 +134,8 @@ fn duration(text: &str) -> Option<Duration> {
     Some(duration).filter(|duration| !duration.is_zero())
 }
 
-fn fluent(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
-    const FIELDS: &[Field] = &[
+fn fluent(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
+    const FIELDS: &[FieldMapping] = &[
         text("address").named("endpoint"),
         unsupported("tls", "terminate TLS in a proxy"),
         ignored("connection_limit", "the connection limit is global"),
@@ -153,8 +161,8 @@ fn fluent(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &E
     );
 }
 
-fn otlp(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
-    const SERVER: &[Field] = &[
+fn otlp(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
+    const SERVER: &[FieldMapping] = &[
         text("address").named("endpoint"),
         unsupported("tls", "set the server's `tls` block in the result"),
         ignored(
@@ -163,7 +171,7 @@ fn otlp(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Ent
         ),
         ignored("headers", "headers are not copied to fields"),
     ];
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldMapping] = &[
         section("grpc", SERVER),
         section("http", SERVER),
         ignored("use_otlp_decoding", "OTLP is forwarded unchanged"),
@@ -177,11 +185,11 @@ fn otlp(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Ent
 fn telemetry(
     vector: &mut VectorTopology<'_>,
     component: &str,
-    source: &Entry,
-    mut body: Body,
+    source: &MapEntry,
+    mut body: BlockBody,
     signals: &[&'static str],
 ) {
-    let mut output = Body::default();
+    let mut output = BlockBody::default();
     for &signal in signals {
         let receivers = vector.receivers(&source.key, signal, DataModel::Signal(signal));
         if !receivers.is_empty() {

@@ -2,11 +2,11 @@
 
 use super::{VectorTopology, block, condition, remap, vrl};
 use crate::{
-    body::{Body, label, list, quote},
+    body::{BlockBody, label, list, quote},
     events::{keep, label_name, name},
-    table::{Converter, Field, elsewhere, ignored, unsupported},
-    wiring::{Consumer, DataModel},
-    yaml::{Entry, Node},
+    table::{Converter, FieldMapping, elsewhere, ignored, unsupported},
+    wiring::{DataConsumer, DataModel},
+    yaml::{MapEntry, YamlNode},
 };
 
 const LINES: &str = "loki.process";
@@ -34,17 +34,17 @@ const ALTERNATIVES: &[(&str, &str)] = &[
     ),
 ];
 
-const COMMON: &[Field] = &[elsewhere("type"), elsewhere("inputs")];
+const COMMON: &[FieldMapping] = &[elsewhere("type"), elsewhere("inputs")];
 
 /// Returns a transform's consumers, or `None` if it is not converted.
-pub(super) fn consumers(transform: &Entry, form: DataModel) -> Option<Vec<Consumer>> {
+pub(super) fn consumers(transform: &MapEntry, form: DataModel) -> Option<Vec<DataConsumer>> {
     let kind = transform.value.text_of("type");
     let key = label(&transform.key);
     match form.describe() {
         "logs" if kind.ends_with("route") => {
             let names = routes(transform).into_iter();
             let consumer = |(route, _)| {
-                Consumer::new(
+                DataConsumer::new(
                     DataModel::Lines,
                     LINES,
                     &label(&format!("{}_{route}", transform.key)),
@@ -53,15 +53,17 @@ pub(super) fn consumers(transform: &Entry, form: DataModel) -> Option<Vec<Consum
             Some(names.map(consumer).collect())
         }
         "logs" if FOR_LINES.contains(&kind) => {
-            Some(vec![Consumer::new(DataModel::Lines, LINES, &key)])
+            Some(vec![DataConsumer::new(DataModel::Lines, LINES, &key)])
         }
-        "metrics" if kind == "remap" => Some(vec![Consumer::new(DataModel::Series, SERIES, &key)]),
+        "metrics" if kind == "remap" => {
+            Some(vec![DataConsumer::new(DataModel::Series, SERIES, &key)])
+        }
         _ => None,
     }
 }
 
 /// Calls `found` with each field that a transform reads.
-pub(super) fn reads(transform: &Node, found: &mut dyn FnMut(&str)) {
+pub(super) fn reads(transform: &YamlNode, found: &mut dyn FnMut(&str)) {
     if transform.text_of("type") == "throttle" {
         super::fields(transform.text_of("key_field")).for_each(|path| found(&path));
     }
@@ -73,12 +75,12 @@ pub(super) fn reads(transform: &Node, found: &mut dyn FnMut(&str)) {
     }
     let routes = transform
         .get("route")
-        .map(Node::entries)
+        .map(YamlNode::entries)
         .unwrap_or_default();
     let routes = routes.iter().map(|entry| &entry.value);
     let listed = transform
         .get("routes")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default();
     let listed = listed.iter().filter_map(|route| route.get("condition"));
     for condition in routes.chain(listed).chain(transform.get("condition")) {
@@ -89,24 +91,24 @@ pub(super) fn reads(transform: &Node, found: &mut dyn FnMut(&str)) {
 }
 
 /// Returns the source of a condition, which is a string or a map.
-fn text_of_condition(condition: &Node) -> &str {
+fn text_of_condition(condition: &YamlNode) -> &str {
     condition
         .text()
         .unwrap_or_else(|| condition.text_of("source"))
 }
 
 /// Returns a route transform's outputs with their conditions.
-fn routes(transform: &Entry) -> Vec<(&str, &Node)> {
+fn routes(transform: &MapEntry) -> Vec<(&str, &YamlNode)> {
     let named = transform
         .value
         .get("route")
-        .map(Node::entries)
+        .map(YamlNode::entries)
         .unwrap_or_default();
     let named = named.iter().map(|entry| (entry.key.as_str(), &entry.value));
     let listed = transform
         .value
         .get("routes")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default();
     let listed = listed
         .iter()
@@ -117,7 +119,7 @@ fn routes(transform: &Entry) -> Vec<(&str, &Node)> {
 pub(super) fn convert<'a>(
     vector: &mut VectorTopology<'a>,
     converter: &mut Converter,
-    transform: &'a Entry,
+    transform: &'a MapEntry,
 ) {
     let kind = converter.constant(&transform.value, "type");
     let form = vector.input_form(transform);
@@ -141,13 +143,22 @@ pub(super) fn convert<'a>(
     }
 }
 
-fn convert_settings(converter: &mut Converter, fields: &'static [Field], transform: &Entry) {
+fn convert_settings(
+    converter: &mut Converter,
+    fields: &'static [FieldMapping],
+    transform: &MapEntry,
+) {
     let fields = [crate::table::also(COMMON), crate::table::also(fields)];
     converter.convert(&fields, &transform.value);
 }
 
 /// Adds a `loki.process` that forwards to the consumers of one output.
-fn lines(vector: &mut VectorTopology<'_>, transform: &Entry, output: &str, mut stages: Body) {
+fn lines(
+    vector: &mut VectorTopology<'_>,
+    transform: &MapEntry,
+    output: &str,
+    mut stages: BlockBody,
+) {
     let receivers = vector.receivers(&transform.key, output, DataModel::Lines);
     stages.set("forward_to", list(&receivers));
     let name = match output {
@@ -157,7 +168,7 @@ fn lines(vector: &mut VectorTopology<'_>, transform: &Entry, output: &str, mut s
     vector.wiring.transforms.push(block(LINES, &name, stages));
 }
 
-const REMAP: &[Field] = &[
+const REMAP: &[FieldMapping] = &[
     elsewhere("source"),
     unsupported("file", "inline the program in `source` and convert again"),
     unsupported("files", "inline the programs in `source` and convert again"),
@@ -178,9 +189,9 @@ const REMAP: &[Field] = &[
     ignored("runtime", "stages have only one runtime"),
 ];
 
-fn remapped(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &Entry) {
+fn remapped(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
     convert_settings(converter, REMAP, transform);
-    let mut stages = Body::default();
+    let mut stages = BlockBody::default();
     if let Some(program) = transform.value.get("source") {
         remap::stages(
             vector,
@@ -194,16 +205,16 @@ fn remapped(vector: &mut VectorTopology<'_>, converter: &mut Converter, transfor
 }
 
 /// Converts assignments and deletions of metric tags to relabel rules.
-fn series(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &Entry) {
+fn series(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
     convert_settings(converter, REMAP, transform);
     let tag = |expression: &vrl::VrlExpr| match expression {
         vrl::VrlExpr::Field(path) => path.strip_prefix("tags.").map(label_name),
         _ => None,
     };
-    let mut relabel = Body::default();
+    let mut relabel = BlockBody::default();
     let program = transform.value.get("source").cloned().unwrap_or_default();
     for (line, statement) in remap::statements(&program) {
-        let mut rule = Body::default();
+        let mut rule = BlockBody::default();
         match &statement {
             vrl::VrlStatement::Set(target, vrl::VrlExpr::Literal(value))
                 if tag(target).is_some() =>
@@ -239,10 +250,10 @@ fn series(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform:
         .push(block(SERIES, &transform.key, relabel));
 }
 
-fn filter(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &Entry) {
-    const FIELDS: &[Field] = &[elsewhere("condition")];
+fn filter(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
+    const FIELDS: &[FieldMapping] = &[elsewhere("condition")];
     convert_settings(converter, FIELDS, transform);
-    let mut stages = Body::default();
+    let mut stages = BlockBody::default();
     if let Some(condition) = transform.value.get("condition") {
         match template_of(converter, condition) {
             Some(test) => keep(&test, &mut stages),
@@ -253,7 +264,7 @@ fn filter(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform:
 }
 
 /// Converts a condition to a template, if it is VRL and has an exact equivalent.
-fn template_of(converter: &Converter, node: &Node) -> Option<String> {
+fn template_of(converter: &Converter, node: &YamlNode) -> Option<String> {
     let text = text_of_condition(node);
     if !matches!(node.text_of("type"), "" | "vrl") || converter.variables.affect(text) {
         return None;
@@ -261,7 +272,7 @@ fn template_of(converter: &Converter, node: &Node) -> Option<String> {
     condition::template(&vrl::condition(text)?)
 }
 
-fn unreadable(converter: &mut Converter, condition: &Node, label: &str) {
+fn unreadable(converter: &mut Converter, condition: &YamlNode, label: &str) {
     let message = format!(
         "this condition has no exact equivalent: rewrite it as a `stage.drop` or `stage.match` \
          in `{LINES}.{label}`"
@@ -270,8 +281,8 @@ fn unreadable(converter: &mut Converter, condition: &Node, label: &str) {
 }
 
 /// Adds one component per route.
-fn route(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &Entry) {
-    const FIELDS: &[Field] = &[
+fn route(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("route"),
         elsewhere("routes"),
         elsewhere("reroute_unmatched"),
@@ -280,7 +291,7 @@ fn route(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: 
     let exclusive = transform.value.text_of("type") == "exclusive_route";
     let mut before: Vec<String> = Vec::new();
     for (output, condition) in routes(transform) {
-        let mut stages = Body::default();
+        let mut stages = BlockBody::default();
         match template_of(converter, condition) {
             Some(test) => {
                 let others = before.iter().filter(|_| exclusive);
@@ -311,8 +322,8 @@ fn route(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: 
     }
 }
 
-fn sample(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &Entry) {
-    const FIELDS: &[Field] = &[
+fn sample(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("rate"),
         elsewhere("ratio"),
         unsupported("exclude", "wrap the `stage.sampling` in a `stage.match`"),
@@ -334,12 +345,12 @@ fn sample(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform:
     let rate = number("rate")
         .filter(|rate| *rate > 0.0)
         .map(|rate| 1.0 / rate);
-    let mut stages = Body::default();
+    let mut stages = BlockBody::default();
     match number("ratio").or(rate) {
         Some(rate) => {
             let message = "lines are sampled at random, so the rate holds only on average";
             converter.report.warn(transform.line, message);
-            let mut stage = Body::default();
+            let mut stage = BlockBody::default();
             stage.set("rate", rate.to_string());
             stages.block("stage.sampling", stage);
         }
@@ -351,8 +362,8 @@ fn sample(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform:
     lines(vector, transform, "", stages);
 }
 
-fn throttle(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &Entry) {
-    const FIELDS: &[Field] = &[
+fn throttle(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("threshold"),
         elsewhere("window_secs"),
         elsewhere("key_field"),
@@ -362,10 +373,10 @@ fn throttle(vector: &mut VectorTopology<'_>, converter: &mut Converter, transfor
     convert_settings(converter, FIELDS, transform);
     let number = |key| transform.value.text_of(key).parse::<f64>().ok();
     let window = number("window_secs").filter(|window| *window > 0.0);
-    let mut stages = Body::default();
+    let mut stages = BlockBody::default();
     match (number("threshold"), window) {
         (Some(threshold), Some(window)) => {
-            let mut stage = Body::default();
+            let mut stage = BlockBody::default();
             stage.set("rate", (threshold / window).to_string());
             stage.set("burst", format!("{}", threshold.round()));
             stage.set("drop", "true");

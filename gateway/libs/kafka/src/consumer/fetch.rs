@@ -16,14 +16,14 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Reader,
+    RecordHandler,
     member::milliseconds,
     session::{ConsumerSession, PartitionProgress},
 };
 use crate::{
-    Error,
-    cluster::{Metadata, Partition, Topics, by_topic, lock, topic_name},
-    records::{self, Read},
+    KafkaError,
+    cluster::{ClusterMetadata, PartitionId, TopicSelection, by_topic, lock, topic_name},
+    records::{self, FetchedRecords},
     wire::BrokerClient,
 };
 
@@ -32,19 +32,19 @@ const BACKOFF: Duration = Duration::from_millis(500);
 
 /// The fetch result for one partition.
 enum FetchOutcome {
-    Read(Read),
+    Read(FetchedRecords),
     /// Fetch from another broker: the preferred replica, or else the new leader.
     Elsewhere(Option<i32>),
     /// The requested offset is out of range.
     OutOfRange,
 }
 
-impl<R: Reader> ConsumerSession<'_, R> {
+impl<R: RecordHandler> ConsumerSession<'_, R> {
     /// Fetches all partitions until `halt` is cancelled. Records already handed to the reader are
     /// processed completely.
-    pub(super) async fn read(&self, halt: &CancellationToken) -> Result<(), Error> {
+    pub(super) async fn read(&self, halt: &CancellationToken) -> Result<(), KafkaError> {
         while !halt.is_cancelled() {
-            let partitions: Vec<Partition> = lock(&self.places).keys().cloned().collect();
+            let partitions: Vec<PartitionId> = lock(&self.places).keys().cloned().collect();
             if partitions.is_empty() {
                 halt.cancelled().await;
                 break;
@@ -53,7 +53,7 @@ impl<R: Reader> ConsumerSession<'_, R> {
             let names: Vec<String> = names.map(|name| name.to_string()).collect();
             let metadata = tokio::select! {
                 () = halt.cancelled() => break,
-                metadata = self.member.cluster.metadata(Topics::Named(&names), false) => metadata,
+                metadata = self.member.cluster.metadata(TopicSelection::Named(&names), false) => metadata,
             };
             match metadata {
                 Ok(metadata) => self.read_by_leader(&metadata, &partitions, halt).await?,
@@ -68,11 +68,11 @@ impl<R: Reader> ConsumerSession<'_, R> {
     /// Fetches until one of the partitions moves to another broker.
     async fn read_by_leader(
         &self,
-        metadata: &Metadata,
-        partitions: &[Partition],
+        metadata: &ClusterMetadata,
+        partitions: &[PartitionId],
         halt: &CancellationToken,
-    ) -> Result<(), Error> {
-        let mut places: BTreeMap<&str, Vec<Partition>> = BTreeMap::new();
+    ) -> Result<(), KafkaError> {
+        let mut places: BTreeMap<&str, Vec<PartitionId>> = BTreeMap::new();
         let round = halt.child_token();
         let mut is_complete = true;
         for partition in partitions {
@@ -87,7 +87,7 @@ impl<R: Reader> ConsumerSession<'_, R> {
         let reads = places.into_iter().map(|(place, partitions)| async move {
             let client = session.member.cluster.dedicated_client(place);
             let ended = session.read_from(&client, &partitions, round).await;
-            if let Err(Error::Broken(why) | Error::Unreachable(why)) = &ended {
+            if let Err(KafkaError::Broken(why) | KafkaError::Unreachable(why)) = &ended {
                 // The other brokers' fetches continue during the backoff.
                 let group = &*session.options().group;
                 tracing::warn!(group, "failed to fetch from a broker, retrying: {why}");
@@ -95,7 +95,7 @@ impl<R: Reader> ConsumerSession<'_, R> {
             }
             round.cancel();
             match ended {
-                Ok(()) | Err(Error::Broken(_) | Error::Unreachable(_)) => Ok(()),
+                Ok(()) | Err(KafkaError::Broken(_) | KafkaError::Unreachable(_)) => Ok(()),
                 error => error,
             }
         });
@@ -116,9 +116,9 @@ impl<R: Reader> ConsumerSession<'_, R> {
     async fn read_from(
         &self,
         client: &BrokerClient,
-        partitions: &[Partition],
+        partitions: &[PartitionId],
         round: &CancellationToken,
-    ) -> Result<(), Error> {
+    ) -> Result<(), KafkaError> {
         let fetch = &self.options().fetch;
         let limit = fetch.wait_max + Duration::from_secs(30);
         while !round.is_cancelled() {
@@ -128,13 +128,13 @@ impl<R: Reader> ConsumerSession<'_, R> {
                 () = round.cancelled() => return Ok(()),
                 answer = client.send_with_timeout(&request, limit) => answer?,
             };
-            Error::check(answer.error_code)?;
+            KafkaError::check(answer.error_code)?;
             let (read, has_moved) = self.sort(answer)?;
             if !read.is_empty() {
                 let places = read.iter();
                 let places = places.map(|(partition, read)| (partition.clone(), read.next));
-                let places: Vec<(Partition, i64)> = places.collect();
-                self.reader.take(read).await;
+                let places: Vec<(PartitionId, i64)> = places.collect();
+                self.reader.handle_records(read).await;
                 for (partition, next) in places {
                     self.set(&partition, Some(next));
                 }
@@ -146,13 +146,13 @@ impl<R: Reader> ConsumerSession<'_, R> {
         Ok(())
     }
 
-    fn set(&self, partition: &Partition, next: Option<i64>) {
+    fn set(&self, partition: &PartitionId, next: Option<i64>) {
         if let Some(place) = lock(&self.places).get_mut(partition) {
             place.next = next;
         }
     }
 
-    fn next(&self, partition: &Partition) -> Option<i64> {
+    fn next(&self, partition: &PartitionId) -> Option<i64> {
         let places = lock(&self.places);
         places
             .get(partition)
@@ -163,11 +163,11 @@ impl<R: Reader> ConsumerSession<'_, R> {
     async fn find_starts(
         &self,
         client: &BrokerClient,
-        partitions: &[Partition],
-    ) -> Result<(), Error> {
+        partitions: &[PartitionId],
+    ) -> Result<(), KafkaError> {
         let unknown = partitions.iter();
         let unknown = unknown.filter(|partition| self.next(partition).is_none());
-        let unknown: Vec<Partition> = unknown.cloned().collect();
+        let unknown: Vec<PartitionId> = unknown.cloned().collect();
         if unknown.is_empty() {
             return Ok(());
         }
@@ -181,11 +181,11 @@ impl<R: Reader> ConsumerSession<'_, R> {
         Ok(())
     }
 
-    fn request(&self, partitions: &[Partition]) -> FetchRequest {
+    fn request(&self, partitions: &[PartitionId]) -> FetchRequest {
         let fetch = &self.options().fetch;
         let topics = by_topic(partitions).into_iter().map(|(topic, numbers)| {
             let partitions = numbers.into_iter().filter_map(|number| {
-                let partition = Partition {
+                let partition = PartitionId {
                     topic: topic.clone(),
                     number,
                 };
@@ -215,11 +215,14 @@ impl<R: Reader> ConsumerSession<'_, R> {
     }
 
     /// Returns the fetched records and whether any partition has moved.
-    fn sort(&self, answer: FetchResponse) -> Result<(Vec<(Partition, Read)>, bool), Error> {
+    fn sort(
+        &self,
+        answer: FetchResponse,
+    ) -> Result<(Vec<(PartitionId, FetchedRecords)>, bool), KafkaError> {
         let (mut read, mut has_moved) = (Vec::new(), false);
         for topic in answer.responses {
             for data in topic.partitions {
-                let partition = Partition {
+                let partition = PartitionId {
                     topic: (**topic.topic).into(),
                     number: data.partition_index,
                 };
@@ -242,7 +245,7 @@ impl<R: Reader> ConsumerSession<'_, R> {
                         has_moved = true;
                     }
                     FetchOutcome::OutOfRange => {
-                        let Partition { topic, number } = &partition;
+                        let PartitionId { topic, number } = &partition;
                         tracing::warn!(
                             topic = &**topic,
                             partition = number,
@@ -259,21 +262,27 @@ impl<R: Reader> ConsumerSession<'_, R> {
     }
 }
 
-fn outcome(partition: &Partition, data: PartitionData, from: i64) -> Result<FetchOutcome, Error> {
-    let Partition { topic, number } = partition;
-    match Error::check(data.error_code) {
+fn outcome(
+    partition: &PartitionId,
+    data: PartitionData,
+    from: i64,
+) -> Result<FetchOutcome, KafkaError> {
+    let PartitionId { topic, number } = partition;
+    match KafkaError::check(data.error_code) {
         Ok(()) => {}
-        Err(Error::Answer(ResponseError::OffsetOutOfRange)) => return Ok(FetchOutcome::OutOfRange),
-        Err(Error::Answer(answer)) if answer.is_retriable() => {
+        Err(KafkaError::Answer(ResponseError::OffsetOutOfRange)) => {
+            return Ok(FetchOutcome::OutOfRange);
+        }
+        Err(KafkaError::Answer(answer)) if answer.is_retriable() => {
             return Ok(FetchOutcome::Elsewhere(None));
         }
         Err(error) => {
             let why = format!("failed to read partition {number} of {topic}: {error}");
             return Err(match error {
-                Error::Answer(ResponseError::TopicAuthorizationFailed) => {
-                    Error::Unauthenticated(why)
+                KafkaError::Answer(ResponseError::TopicAuthorizationFailed) => {
+                    KafkaError::Unauthenticated(why)
                 }
-                _ => Error::Unreadable(why),
+                _ => KafkaError::Unreadable(why),
             });
         }
     }
@@ -282,7 +291,7 @@ fn outcome(partition: &Partition, data: PartitionData, from: i64) -> Result<Fetc
         return Ok(FetchOutcome::Elsewhere(nearby));
     }
     let read = records::read(data.records.unwrap_or_default(), from);
-    let read =
-        read.map_err(|why| Error::Unreadable(format!("partition {number} of {topic}: {why}")))?;
+    let read = read
+        .map_err(|why| KafkaError::Unreadable(format!("partition {number} of {topic}: {why}")))?;
     Ok(FetchOutcome::Read(read))
 }

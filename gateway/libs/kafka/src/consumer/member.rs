@@ -19,11 +19,11 @@ use kafka_protocol::{
 };
 use tokio::time::sleep;
 
-use super::{Layout, Options};
+use super::{ConsumerOptions, Layout};
 use crate::{
-    Cluster, Error,
-    balance::{self, Strategy, decode_sticky_data, encode_sticky_data},
-    cluster::{Partition, Topics, by_topic, lock, topic_name},
+    ClusterClient, KafkaError,
+    balance::{self, AssignmentStrategy, decode_sticky_data, encode_sticky_data},
+    cluster::{PartitionId, TopicSelection, by_topic, lock, topic_name},
     wire::{BrokerClient, versioned},
 };
 
@@ -38,19 +38,19 @@ const BACKOFF: Duration = Duration::from_millis(250);
 
 /// A member of a consumer group.
 pub(super) struct ConsumerMember<'m> {
-    pub(super) cluster: &'m Cluster,
-    pub(super) options: &'m Options,
+    pub(super) cluster: &'m ClusterClient,
+    pub(super) options: &'m ConsumerOptions,
     pub(super) group: GroupId,
     /// The member ID, empty until the coordinator assigns one.
     pub(super) id: StrBytes,
     pub(super) generation: i32,
     /// The previous assignment.
-    had: Vec<Partition>,
+    had: Vec<PartitionId>,
     coordinator: Mutex<Option<Arc<BrokerClient>>>,
 }
 
 impl<'m> ConsumerMember<'m> {
-    pub(super) fn new(cluster: &'m Cluster, options: &'m Options) -> Self {
+    pub(super) fn new(cluster: &'m ClusterClient, options: &'m ConsumerOptions) -> Self {
         Self {
             cluster,
             options,
@@ -74,7 +74,7 @@ impl<'m> ConsumerMember<'m> {
     }
 
     /// Sends a request to the coordinator, discovering it first if necessary.
-    pub(super) async fn send<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
+    pub(super) async fn send<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {
         self.send_with_timeout(request, None).await
     }
 
@@ -82,7 +82,7 @@ impl<'m> ConsumerMember<'m> {
         &self,
         request: &R,
         limit: Option<Duration>,
-    ) -> Result<R::Response, Error> {
+    ) -> Result<R::Response, KafkaError> {
         let known = lock(&self.coordinator).clone();
         let client = match known {
             Some(client) => client,
@@ -108,19 +108,19 @@ impl<'m> ConsumerMember<'m> {
     }
 
     /// Joins the group and returns the assigned partitions.
-    pub(super) async fn join(&mut self, layout: &Layout) -> Result<Vec<Partition>, Error> {
+    pub(super) async fn join(&mut self, layout: &Layout) -> Result<Vec<PartitionId>, KafkaError> {
         loop {
             let answer = self
                 .send_with_timeout(&self.join_request(layout), Some(self.join_timeout()))
                 .await?;
-            match Error::check(answer.error_code) {
+            match KafkaError::check(answer.error_code) {
                 Ok(()) => {}
                 // The first response only assigns a member ID.
-                Err(Error::Answer(ResponseError::MemberIdRequired)) => {
+                Err(KafkaError::Answer(ResponseError::MemberIdRequired)) => {
                     self.id = answer.member_id;
                     continue;
                 }
-                Err(Error::Answer(ResponseError::UnknownMemberId)) => {
+                Err(KafkaError::Answer(ResponseError::UnknownMemberId)) => {
                     self.forget();
                     continue;
                 }
@@ -147,9 +147,9 @@ impl<'m> ConsumerMember<'m> {
             let synced = self
                 .send_with_timeout(&request, Some(self.join_timeout()))
                 .await?;
-            match Error::check(synced.error_code) {
+            match KafkaError::check(synced.error_code) {
                 Ok(()) => {}
-                Err(Error::Answer(ResponseError::UnknownMemberId)) => {
+                Err(KafkaError::Answer(ResponseError::UnknownMemberId)) => {
                     self.forget();
                     continue;
                 }
@@ -164,12 +164,12 @@ impl<'m> ConsumerMember<'m> {
     }
 
     /// Backs off after a retriable error, and returns any other.
-    async fn back_off(&self, error: Error) -> Result<(), Error> {
+    async fn back_off(&self, error: KafkaError) -> Result<(), KafkaError> {
         match error {
-            Error::Answer(
+            KafkaError::Answer(
                 ResponseError::RebalanceInProgress | ResponseError::IllegalGeneration,
             ) => {}
-            Error::Answer(ResponseError::InconsistentGroupProtocol) => {
+            KafkaError::Answer(ResponseError::InconsistentGroupProtocol) => {
                 let why = format!(
                     "the other members of group {:?} support none of the assignment strategies \
                      {}",
@@ -181,9 +181,9 @@ impl<'m> ConsumerMember<'m> {
                         .collect::<Vec<_>>()
                         .join(", "),
                 );
-                return Err(Error::Unreadable(why));
+                return Err(KafkaError::Unreadable(why));
             }
-            Error::Answer(answer) if answer.is_retriable() => self.reset_coordinator(),
+            KafkaError::Answer(answer) if answer.is_retriable() => self.reset_coordinator(),
             error => return Err(error),
         }
         sleep(BACKOFF).await;
@@ -202,7 +202,7 @@ impl<'m> ConsumerMember<'m> {
             ConsumerProtocolSubscription::default().with_topics(topics.collect());
         let strategies = self.options.strategies.iter().map(|strategy| {
             subscription.user_data = match strategy {
-                Strategy::Sticky => Some(encode_sticky_data(&self.had, self.generation)),
+                AssignmentStrategy::Sticky => Some(encode_sticky_data(&self.had, self.generation)),
                 _ => None,
             };
             JoinGroupRequestProtocol::default()
@@ -224,10 +224,10 @@ impl<'m> ConsumerMember<'m> {
     async fn assign_partitions(
         &self,
         joined: &JoinGroupResponse,
-    ) -> Result<Vec<SyncGroupRequestAssignment>, Error> {
+    ) -> Result<Vec<SyncGroupRequestAssignment>, KafkaError> {
         let name = joined.protocol_name.as_deref().unwrap_or_default();
-        let strategy = Strategy::named(name).ok_or_else(|| {
-            Error::Broken(format!(
+        let strategy = AssignmentStrategy::named(name).ok_or_else(|| {
+            KafkaError::Broken(format!(
                 "the group selected the unsupported assignment strategy {name:?}"
             ))
         })?;
@@ -238,14 +238,14 @@ impl<'m> ConsumerMember<'m> {
             let owned = subscription.owned_partitions.iter().flat_map(|owned| {
                 let topic: Arc<str> = Arc::from(&**owned.topic);
                 let numbers = owned.partitions.iter();
-                numbers.map(move |number| Partition {
+                numbers.map(move |number| PartitionId {
                     topic: topic.clone(),
                     number: *number,
                 })
             });
-            let owned: Vec<Partition> = owned.collect();
+            let owned: Vec<PartitionId> = owned.collect();
             let (had, generation) = match strategy {
-                Strategy::Sticky => decode_sticky_data(said).unwrap_or_default(),
+                AssignmentStrategy::Sticky => decode_sticky_data(said).unwrap_or_default(),
                 _ => (owned.clone(), subscription.generation_id),
             };
             let topics = subscription.topics.iter();
@@ -261,7 +261,10 @@ impl<'m> ConsumerMember<'m> {
         let names = members.iter().flat_map(|member| &member.topics);
         let names: BTreeSet<String> = names.map(ToString::to_string).collect();
         let names: Vec<String> = names.into_iter().collect();
-        let metadata = self.cluster.metadata(Topics::Named(&names), false).await?;
+        let metadata = self
+            .cluster
+            .metadata(TopicSelection::Named(&names), false)
+            .await?;
         let topics = metadata.topics.into_iter().map(|(name, partitions)| {
             let numbers = partitions.iter().map(|partition| partition.number);
             (name, numbers.collect())
@@ -299,18 +302,18 @@ impl<'m> ConsumerMember<'m> {
 }
 
 /// Decodes a member's assignment.
-pub(crate) fn assignment(told: Bytes) -> Result<Vec<Partition>, Error> {
+pub(crate) fn assignment(told: Bytes) -> Result<Vec<PartitionId>, KafkaError> {
     if told.is_empty() {
         return Ok(Vec::new());
     }
     let assignment = versioned::<ConsumerProtocolAssignment>(told, LATEST);
     let assignment = assignment.map_err(|why| {
-        Error::Broken(format!("failed to decode the partition assignment: {why}"))
+        KafkaError::Broken(format!("failed to decode the partition assignment: {why}"))
     })?;
     let partitions = assignment.assigned_partitions.iter().flat_map(|assigned| {
         let topic: Arc<str> = Arc::from(&**assigned.topic);
         let numbers = assigned.partitions.iter();
-        numbers.map(move |number| Partition {
+        numbers.map(move |number| PartitionId {
             topic: topic.clone(),
             number: *number,
         })

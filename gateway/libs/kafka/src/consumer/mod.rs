@@ -3,7 +3,7 @@
 //! It joins the group, then fetches its assigned partitions while sending heartbeats and committing
 //! offsets. When membership or topics change, it finishes the records in flight and joins again.
 //!
-//! Records count as consumed only once [`Reader::take`] has returned. A consumer that stops or is
+//! Records count as consumed only once [`RecordHandler::take`] has returned. A consumer that stops or is
 //! killed before then receives them again.
 
 mod fetch;
@@ -16,10 +16,10 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Cluster, Error,
-    balance::Strategy,
-    cluster::{End, Partition, Topics},
-    records::Read,
+    ClusterClient, KafkaError,
+    balance::AssignmentStrategy,
+    cluster::{PartitionEnd, PartitionId, TopicSelection},
+    records::FetchedRecords,
 };
 use member::ConsumerMember;
 pub(crate) use member::assignment;
@@ -30,16 +30,16 @@ const TOPIC_WAIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Consumer options.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct ConsumerOptions {
     /// The group ID.
     pub group: String,
     /// The static member ID. It survives restarts, so the group waits for this member instead of
     /// rebalancing.
     pub instance: Option<String>,
     /// The topics to consume.
-    pub wanted: Wanted,
+    pub wanted: TopicSubscription,
     /// Assignment strategies in order of preference. All members must have one in common.
-    pub strategies: Vec<Strategy>,
+    pub strategies: Vec<AssignmentStrategy>,
     /// How long without a heartbeat before the group evicts this member.
     pub session_timeout: Duration,
     /// The interval between heartbeats.
@@ -49,14 +49,14 @@ pub struct Options {
     /// The interval between offset commits.
     pub commit_interval: Duration,
     /// Where to start in a partition without a committed offset.
-    pub initial: End,
+    pub initial: PartitionEnd,
     /// Fetch limits.
-    pub fetch: Fetch,
+    pub fetch: FetchLimits,
 }
 
 /// The limits of a fetch request.
 #[derive(Clone, Debug)]
-pub struct Fetch {
+pub struct FetchLimits {
     /// The number of bytes that a broker waits for before responding.
     pub bytes_min: i32,
     /// How long a broker waits for `bytes_min`.
@@ -74,34 +74,37 @@ pub type Matches = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// Selects the topics to consume.
 #[derive(Clone)]
-pub struct Wanted {
+pub struct TopicSubscription {
     /// The topic names, if no patterns are used.
     pub names: Option<Vec<String>>,
     /// Whether a topic is selected.
     pub matches: Matches,
 }
 
-impl fmt::Debug for Wanted {
+impl fmt::Debug for TopicSubscription {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Wanted({:?})", self.names)
+        write!(formatter, "TopicSubscription({:?})", self.names)
     }
 }
 
 /// Processes consumed records.
-pub trait Reader: Send + Sync {
+pub trait RecordHandler: Send + Sync {
     /// Called with the member ID and partitions after each assignment.
-    fn assigned(&self, _member: &str, _partitions: &[Partition]) {}
+    fn assigned(&self, _member: &str, _partitions: &[PartitionId]) {}
 
     /// Chooses a partition's start offset, given its committed offset.
-    fn start(&self, _partition: &Partition, committed: Option<i64>) -> Option<i64> {
+    fn start(&self, _partition: &PartitionId, committed: Option<i64>) -> Option<i64> {
         committed
     }
 
     /// Processes fetched records and returns once their offsets may be committed.
-    fn take(&self, read: Vec<(Partition, Read)>) -> impl Future<Output = ()> + Send;
+    fn handle_records(
+        &self,
+        read: Vec<(PartitionId, FetchedRecords)>,
+    ) -> impl Future<Output = ()> + Send;
 
     /// Called after an offset was committed.
-    fn committed(&self, _partition: &Partition, _next: i64) {}
+    fn committed(&self, _partition: &PartitionId, _next: i64) {}
 }
 
 /// The partition numbers of each topic.
@@ -112,11 +115,11 @@ type Layout = BTreeMap<Arc<str>, Vec<i32>>;
 /// # Errors
 /// If consuming cannot continue. It is safe to call this again.
 pub async fn run(
-    cluster: &Cluster,
-    options: &Options,
-    reader: &impl Reader,
+    cluster: &ClusterClient,
+    options: &ConsumerOptions,
+    reader: &impl RecordHandler,
     stop: &CancellationToken,
-) -> Result<(), Error> {
+) -> Result<(), KafkaError> {
     let mut member = ConsumerMember::new(cluster, options);
     let ended = read(&mut member, reader, stop).await;
     // Leaving spares the other members the session timeout.
@@ -126,9 +129,9 @@ pub async fn run(
 
 async fn read(
     member: &mut ConsumerMember<'_>,
-    reader: &impl Reader,
+    reader: &impl RecordHandler,
     stop: &CancellationToken,
-) -> Result<(), Error> {
+) -> Result<(), KafkaError> {
     let (cluster, wanted) = (member.cluster, &member.options.wanted);
     let mut was_logged = false;
     while !stop.is_cancelled() {
@@ -165,10 +168,10 @@ async fn read(
 }
 
 /// Returns the selected topics that exist.
-async fn layout(cluster: &Cluster, wanted: &Wanted) -> Result<Layout, Error> {
+async fn layout(cluster: &ClusterClient, wanted: &TopicSubscription) -> Result<Layout, KafkaError> {
     let topics = match &wanted.names {
-        Some(names) => Topics::Named(names),
-        None => Topics::All,
+        Some(names) => TopicSelection::Named(names),
+        None => TopicSelection::All,
     };
     let metadata = cluster.metadata(topics, false).await?;
     let wanted = metadata

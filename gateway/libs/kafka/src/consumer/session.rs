@@ -14,10 +14,10 @@ use kafka_protocol::{
 use tokio::time::{Instant, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Layout, Options, Reader, layout, member::ConsumerMember};
+use super::{ConsumerOptions, Layout, RecordHandler, layout, member::ConsumerMember};
 use crate::{
-    Error,
-    cluster::{Partition, by_topic, lock, topic_name},
+    KafkaError,
+    cluster::{PartitionId, by_topic, lock, topic_name},
 };
 
 /// How often to look for new topics and partitions, as in Alloy.
@@ -48,19 +48,19 @@ pub(super) struct ConsumerSession<'s, R> {
     pub(super) reader: &'s R,
     /// The topics and partitions at the time of joining.
     layout: Layout,
-    pub(super) places: Mutex<BTreeMap<Partition, PartitionProgress>>,
+    pub(super) places: Mutex<BTreeMap<PartitionId, PartitionProgress>>,
     /// The preferred read replica of each partition.
-    pub(super) nearby: Mutex<BTreeMap<Partition, i32>>,
+    pub(super) nearby: Mutex<BTreeMap<PartitionId, i32>>,
 }
 
-impl<'s, R: Reader> ConsumerSession<'s, R> {
+impl<'s, R: RecordHandler> ConsumerSession<'s, R> {
     /// Starts a session at the committed offsets.
     pub(super) async fn new(
         member: &'s ConsumerMember<'s>,
         reader: &'s R,
         layout: Layout,
-        partitions: Vec<Partition>,
-    ) -> Result<Self, Error> {
+        partitions: Vec<PartitionId>,
+    ) -> Result<Self, KafkaError> {
         let committed = committed(member, &partitions).await?;
         let places = partitions.into_iter().map(|partition| {
             let committed = committed.get(&partition).copied();
@@ -76,18 +76,18 @@ impl<'s, R: Reader> ConsumerSession<'s, R> {
         })
     }
 
-    pub(super) fn options(&self) -> &'s Options {
+    pub(super) fn options(&self) -> &'s ConsumerOptions {
         self.member.options
     }
 
     /// Consumes until the session ends.
-    pub(super) async fn run(&self, stop: &CancellationToken) -> Result<SessionEnd, Error> {
+    pub(super) async fn run(&self, stop: &CancellationToken) -> Result<SessionEnd, KafkaError> {
         let halt = CancellationToken::new();
         let reading = self.read(&halt);
         tokio::pin!(reading);
         let ended = tokio::select! {
             error = &mut reading => return Err(error.err().unwrap_or_else(|| {
-                Error::Broken("the fetch loop ended unexpectedly".to_owned())
+                KafkaError::Broken("the fetch loop ended unexpectedly".to_owned())
             })),
             ended = self.maintain(stop) => ended,
         };
@@ -118,7 +118,7 @@ impl<'s, R: Reader> ConsumerSession<'s, R> {
     }
 
     /// Sends heartbeats and commits offsets until the session must end.
-    async fn maintain(&self, stop: &CancellationToken) -> Result<SessionEnd, Error> {
+    async fn maintain(&self, stop: &CancellationToken) -> Result<SessionEnd, KafkaError> {
         let options = self.options();
         let mut beats = interval(options.heartbeat_interval);
         let mut commits = interval(options.commit_interval);
@@ -142,14 +142,14 @@ impl<'s, R: Reader> ConsumerSession<'s, R> {
                 }
                 _ = beats.tick() => match self.heartbeat().await {
                     Ok(()) => heard = Instant::now(),
-                    Err(Error::Answer(ResponseError::RebalanceInProgress)) => {
+                    Err(KafkaError::Answer(ResponseError::RebalanceInProgress)) => {
                         return Ok(SessionEnd::Changed);
                     }
-                    Err(Error::Answer(
+                    Err(KafkaError::Answer(
                         ResponseError::UnknownMemberId | ResponseError::IllegalGeneration,
                     )) => return Ok(SessionEnd::Forgotten),
-                    Err(Error::Answer(answer)) if !answer.is_retriable() => {
-                        return Err(Error::Answer(answer));
+                    Err(KafkaError::Answer(answer)) if !answer.is_retriable() => {
+                        return Err(KafkaError::Answer(answer));
                     }
                     // The coordinator may have moved, in which case the membership is still valid.
                     Err(error) => {
@@ -173,33 +173,33 @@ impl<'s, R: Reader> ConsumerSession<'s, R> {
         }
     }
 
-    async fn heartbeat(&self) -> Result<(), Error> {
+    async fn heartbeat(&self) -> Result<(), KafkaError> {
         let member = self.member;
         let request = HeartbeatRequest::default()
             .with_group_id(member.group.clone())
             .with_generation_id(member.generation)
             .with_member_id(member.id.clone())
             .with_group_instance_id(member.instance());
-        Error::check(member.send(&request).await?.error_code)
+        KafkaError::check(member.send(&request).await?.error_code)
     }
 
     /// Commits the offsets that have changed.
-    async fn commit(&self) -> Result<(), Error> {
+    async fn commit(&self) -> Result<(), KafkaError> {
         let news = {
             let places = lock(&self.places);
             let news = places.iter().filter_map(|(partition, place)| {
                 let next = place.next.filter(|next| place.committed != Some(*next));
                 Some((partition.clone(), next?))
             });
-            news.collect::<BTreeMap<Partition, i64>>()
+            news.collect::<BTreeMap<PartitionId, i64>>()
         };
         if news.is_empty() {
             return Ok(());
         }
-        let partitions: Vec<Partition> = news.keys().cloned().collect();
+        let partitions: Vec<PartitionId> = news.keys().cloned().collect();
         let topics = by_topic(&partitions).into_iter().map(|(topic, numbers)| {
             let partitions = numbers.into_iter().map(|number| {
-                let partition = Partition {
+                let partition = PartitionId {
                     topic: topic.clone(),
                     number,
                 };
@@ -223,11 +223,11 @@ impl<'s, R: Reader> ConsumerSession<'s, R> {
         let mut result = Ok(());
         for topic in &answer.topics {
             for answered in &topic.partitions {
-                let partition = Partition {
+                let partition = PartitionId {
                     topic: (**topic.name).into(),
                     number: answered.partition_index,
                 };
-                match (Error::check(answered.error_code), news.get(&partition)) {
+                match (KafkaError::check(answered.error_code), news.get(&partition)) {
                     (Ok(()), Some(next)) => {
                         if let Some(place) = lock(&self.places).get_mut(&partition) {
                             place.committed = Some(*next);
@@ -246,8 +246,8 @@ impl<'s, R: Reader> ConsumerSession<'s, R> {
 /// Fetches the committed offsets of `partitions`.
 async fn committed(
     member: &ConsumerMember<'_>,
-    partitions: &[Partition],
-) -> Result<BTreeMap<Partition, i64>, Error> {
+    partitions: &[PartitionId],
+) -> Result<BTreeMap<PartitionId, i64>, KafkaError> {
     if partitions.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -260,15 +260,15 @@ async fn committed(
         .with_group_id(member.group.clone())
         .with_topics(Some(topics.collect()));
     let answer = member.send(&request).await?;
-    Error::check(answer.error_code)?;
+    KafkaError::check(answer.error_code)?;
     let mut committed = BTreeMap::new();
     for topic in &answer.topics {
         for partition in &topic.partitions {
-            Error::check(partition.error_code)?;
+            KafkaError::check(partition.error_code)?;
             if partition.committed_offset >= 0 {
                 let topic = (**topic.name).into();
                 let number = partition.partition_index;
-                committed.insert(Partition { topic, number }, partition.committed_offset);
+                committed.insert(PartitionId { topic, number }, partition.committed_offset);
             }
         }
     }

@@ -3,8 +3,8 @@
 use super::{Compiler, unknown};
 use crate::error::nearest;
 use crate::eval::{Expr, Lambda};
-use crate::functions::{Argument, Function, Glob, Kind, Parameter};
-use crate::tree::{Expression, Node};
+use crate::functions::{CompiledArgument, FunctionParameter, Glob, OttlFunction, ParameterKind};
+use crate::tree::{Expression, SyntaxNode};
 use crate::{CompileError, EvalError, Value, coerce};
 
 type CallArgument = (Option<String>, Expression);
@@ -14,9 +14,9 @@ impl Compiler {
     pub(super) fn arguments(
         &mut self,
         at: usize,
-        function: &'static Function,
+        function: &'static OttlFunction,
         given: &[CallArgument],
-    ) -> Result<Vec<Argument>, CompileError> {
+    ) -> Result<Vec<CompiledArgument>, CompileError> {
         let parameters = function.parameters;
         let needed = parameters
             .iter()
@@ -33,7 +33,7 @@ impl Compiler {
             );
             return Err(CompileError::new(at, message));
         }
-        let mut arguments = vec![Argument::Absent; parameters.len()];
+        let mut arguments = vec![CompiledArgument::Absent; parameters.len()];
         let mut has_names = false;
         for (index, (name, value)) in given.iter().enumerate() {
             let index = match name {
@@ -57,7 +57,7 @@ impl Compiler {
             .iter()
             .zip(&arguments)
             .find(|(parameter, argument)| {
-                !parameter.is_optional && matches!(argument, Argument::Absent)
+                !parameter.is_optional && matches!(argument, CompiledArgument::Absent)
             });
         match missing {
             Some((parameter, _)) => {
@@ -70,92 +70,99 @@ impl Compiler {
 
     fn argument(
         &mut self,
-        parameter: &Parameter,
+        parameter: &FunctionParameter,
         given: &Expression,
-    ) -> Result<Argument, CompileError> {
+    ) -> Result<CompiledArgument, CompileError> {
         let invalid = |why: &str| CompileError::new(given.at, format!("{} {why}", parameter.name));
         let compile = self.target.compile;
         let argument = match (parameter.kind, &given.node) {
-            (Kind::Path, Node::Path(segments)) if !self.is_local(&segments[0].name) => {
+            (ParameterKind::Path, SyntaxNode::Path(segments))
+                if !self.is_local(&segments[0].name) =>
+            {
                 let path = self.place(given.at, segments)?;
                 if path.place.is_fixed() {
                     return Err(invalid("is read-only and cannot be modified"));
                 }
-                Argument::Path(path)
+                CompiledArgument::Path(path)
             }
-            (Kind::Path, _) => return Err(invalid("must be a path")),
+            (ParameterKind::Path, _) => return Err(invalid("must be a path")),
             (
-                Kind::Anys | Kind::Texts | Kind::TextLikes | Kind::WrittenTexts,
-                Node::List(values),
+                ParameterKind::Anys
+                | ParameterKind::Texts
+                | ParameterKind::TextLikes
+                | ParameterKind::WrittenTexts,
+                SyntaxNode::List(values),
             ) => {
                 let values = values.iter().map(|value| {
                     let compiled = self.value(value)?;
-                    if parameter.kind == Kind::WrittenTexts
+                    if parameter.kind == ParameterKind::WrittenTexts
                         && !matches!(compiled, Expr::Literal(Value::Text(_)))
                     {
                         return Err(CompileError::new(value.at, "must be a string"));
                     }
-                    if parameter.kind == Kind::Texts {
-                        check(Kind::Text, &compiled, value.at)?;
+                    if parameter.kind == ParameterKind::Texts {
+                        check(ParameterKind::Text, &compiled, value.at)?;
                     }
                     Ok(compiled)
                 });
-                Argument::List(values.collect::<Result<_, _>>()?)
+                CompiledArgument::List(values.collect::<Result<_, _>>()?)
             }
-            (Kind::WrittenDoubles, Node::List(values)) => {
+            (ParameterKind::WrittenDoubles, SyntaxNode::List(values)) => {
                 let values = values.iter().map(|value| match self.value(value)? {
                     number @ Expr::Literal(Value::Double(_) | Value::Int(_)) => Ok(number),
                     _ => Err(CompileError::new(value.at, "must be a float")),
                 });
-                Argument::List(values.collect::<Result<_, _>>()?)
+                CompiledArgument::List(values.collect::<Result<_, _>>()?)
             }
             (
-                Kind::Anys
-                | Kind::Texts
-                | Kind::TextLikes
-                | Kind::WrittenTexts
-                | Kind::WrittenDoubles,
+                ParameterKind::Anys
+                | ParameterKind::Texts
+                | ParameterKind::TextLikes
+                | ParameterKind::WrittenTexts
+                | ParameterKind::WrittenDoubles,
                 _,
             ) => {
                 return Err(invalid("must be a list literal, such as [\"a\", \"b\"]"));
             }
-            (Kind::Function, Node::Name(name)) => {
+            (ParameterKind::Function, SyntaxNode::Name(name)) => {
                 let function = self.function(name).filter(|function| !function.is_editor());
                 let function = function
                     .ok_or_else(|| invalid(&format!("refers to the undefined function {name}")))?;
                 if function.parameters.len() != 1 {
                     return Err(invalid("must be a function of one argument"));
                 }
-                Argument::Function(function)
+                CompiledArgument::Function(function)
             }
-            (Kind::Function, _) => return Err(invalid("must be a function name, such as SHA256")),
-            (Kind::Lambda(arity), Node::Lambda(names, body)) => {
+            (ParameterKind::Function, _) => {
+                return Err(invalid("must be a function name, such as SHA256"));
+            }
+            (ParameterKind::Lambda(arity), SyntaxNode::Lambda(names, body)) => {
                 if names.len() != arity {
                     let found = names.len();
                     return Err(invalid(&format!(
                         "should be defined with exactly {arity} formal(s), but has {found}"
                     )));
                 }
-                Argument::Lambda(self.lambda(names, body)?)
+                CompiledArgument::Lambda(self.lambda(names, body)?)
             }
-            (Kind::Lambda(_), _) => {
+            (ParameterKind::Lambda(_), _) => {
                 return Err(invalid("must be a lambda, such as (key, value) => value"));
             }
             (kind, _) => {
                 let value = self.value(given)?;
                 check(kind, &value, given.at)?;
                 match (kind, value) {
-                    (Kind::Pattern, Expr::Literal(Value::Text(source))) => {
+                    (ParameterKind::Pattern, Expr::Literal(Value::Text(source))) => {
                         let pattern = compile(&source)
                             .map_err(|error| invalid(&format!("is invalid: {error}")))?;
-                        Argument::Pattern(pattern)
+                        CompiledArgument::Pattern(pattern)
                     }
-                    (Kind::Pattern, value) => Argument::PatternOf(value, compile),
-                    (Kind::Glob, Expr::Literal(Value::Text(source))) => {
-                        Argument::Glob(Glob::new(&source).map_err(|error| invalid(&error))?)
+                    (ParameterKind::Pattern, value) => CompiledArgument::PatternOf(value, compile),
+                    (ParameterKind::Glob, Expr::Literal(Value::Text(source))) => {
+                        CompiledArgument::Glob(Glob::new(&source).map_err(|error| invalid(&error))?)
                     }
-                    (Kind::Glob, value) => Argument::GlobOf(value),
-                    (_, value) => Argument::Value(value),
+                    (ParameterKind::Glob, value) => CompiledArgument::GlobOf(value),
+                    (_, value) => CompiledArgument::Value(value),
                 }
             }
         };
@@ -173,7 +180,10 @@ impl Compiler {
         }
         self.locals.push(names.to_vec());
         let compiled = match &body.node {
-            Node::Compare(..) | Node::Not(_) | Node::All(_) | Node::Any(_) => {
+            SyntaxNode::Compare(..)
+            | SyntaxNode::Not(_)
+            | SyntaxNode::All(_)
+            | SyntaxNode::Any(_) => {
                 let condition = self.condition(body);
                 condition.map(|condition| Expr::Condition(Box::new(condition)))
             }
@@ -188,14 +198,14 @@ impl Compiler {
 }
 
 /// Finds a parameter by name, ignoring case and underscores.
-fn find(function: &Function, name: &str) -> Option<usize> {
+fn find(function: &OttlFunction, name: &str) -> Option<usize> {
     let plain = |name: &str| name.replace('_', "").to_ascii_lowercase();
     let mut parameters = function.parameters.iter();
     parameters.position(|parameter| plain(parameter.name) == plain(name))
 }
 
 /// Rejects a literal of the wrong type.
-fn check(kind: Kind, value: &Expr, at: usize) -> Result<(), CompileError> {
+fn check(kind: ParameterKind, value: &Expr, at: usize) -> Result<(), CompileError> {
     let must = |is_true: bool, what: &str| {
         if is_true {
             Ok(())
@@ -206,16 +216,18 @@ fn check(kind: Kind, value: &Expr, at: usize) -> Result<(), CompileError> {
     let literal = value.literal();
     let is_written = |is_kind: fn(&Value<'_>) -> bool| literal.is_some_and(is_kind);
     match kind {
-        Kind::WrittenText => must(
+        ParameterKind::WrittenText => must(
             is_written(|value| matches!(value, Value::Text(_))),
             "a string",
         ),
-        Kind::WrittenInt => must(is_written(|value| matches!(value, Value::Int(_))), "an int"),
-        Kind::WrittenBool => must(
+        ParameterKind::WrittenInt => {
+            must(is_written(|value| matches!(value, Value::Int(_))), "an int")
+        }
+        ParameterKind::WrittenBool => must(
             is_written(|value| matches!(value, Value::Bool(_))),
             "a bool",
         ),
-        Kind::WrittenDouble => must(
+        ParameterKind::WrittenDouble => must(
             is_written(|value| matches!(value, Value::Double(_) | Value::Int(_))),
             "a float",
         ),
@@ -224,16 +236,18 @@ fn check(kind: Kind, value: &Expr, at: usize) -> Result<(), CompileError> {
                 return Ok(());
             };
             let coerced: Result<(), EvalError> = match kind {
-                Kind::Text | Kind::Pattern | Kind::Glob => coerce::text(value.borrowed()).map(drop),
-                Kind::Int => coerce::int(value).map(drop),
-                Kind::IntLike => coerce::int_like(value).map(drop),
-                Kind::DoubleLike => coerce::double_like(value).map(drop),
-                Kind::BoolLike => coerce::boolean_like(value).map(drop),
-                Kind::BytesLike => coerce::bytes_like(value.borrowed()).map(drop),
-                Kind::Time => coerce::time(value.borrowed()).map(drop),
-                Kind::Duration => coerce::duration(value).map(drop),
-                Kind::Map => coerce::map(value.borrowed()).map(drop),
-                Kind::List => coerce::list(value.borrowed()).map(drop),
+                ParameterKind::Text | ParameterKind::Pattern | ParameterKind::Glob => {
+                    coerce::text(value.borrowed()).map(drop)
+                }
+                ParameterKind::Int => coerce::int(value).map(drop),
+                ParameterKind::IntLike => coerce::int_like(value).map(drop),
+                ParameterKind::DoubleLike => coerce::double_like(value).map(drop),
+                ParameterKind::BoolLike => coerce::boolean_like(value).map(drop),
+                ParameterKind::BytesLike => coerce::bytes_like(value.borrowed()).map(drop),
+                ParameterKind::Time => coerce::time(value.borrowed()).map(drop),
+                ParameterKind::Duration => coerce::duration(value).map(drop),
+                ParameterKind::Map => coerce::map(value.borrowed()).map(drop),
+                ParameterKind::List => coerce::list(value.borrowed()).map(drop),
                 _ => Ok(()),
             };
             coerced.map_err(|failure| CompileError::new(at, failure.to_string()))

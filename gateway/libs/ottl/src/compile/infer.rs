@@ -5,29 +5,29 @@ use std::collections::BTreeSet;
 use protos::Signal;
 
 use super::symbols;
-use crate::context::Level;
-use crate::functions::{Functions, known};
+use crate::context::ContextLevel;
+use crate::functions::{FunctionRegistry, known};
 use crate::parser;
 use crate::path::{level_of, reach};
-use crate::tree::{Expression, Node};
+use crate::tree::{Expression, SyntaxNode};
 use crate::{CompileError, StatementError};
 
 /// Contexts in order of priority. A statement that refers to several runs in the first of them.
-const PRIORITY: [Level; 8] = [
-    Level::Log,
-    Level::Exemplar,
-    Level::DataPoint,
-    Level::Metric,
-    Level::SpanEvent,
-    Level::Span,
-    Level::Scope,
-    Level::Resource,
+const PRIORITY: [ContextLevel; 8] = [
+    ContextLevel::Log,
+    ContextLevel::Exemplar,
+    ContextLevel::DataPoint,
+    ContextLevel::Metric,
+    ContextLevel::SpanEvent,
+    ContextLevel::Span,
+    ContextLevel::Scope,
+    ContextLevel::Resource,
 ];
 
 /// The contexts, functions and symbols that the statements use.
 #[derive(Default)]
-struct Hints<'t> {
-    levels: BTreeSet<Level>,
+struct ContextHints<'t> {
+    levels: BTreeSet<ContextLevel>,
     has_paths: bool,
     functions: BTreeSet<&'t str>,
     symbols: BTreeSet<&'t str>,
@@ -41,10 +41,10 @@ struct Hints<'t> {
 /// to.
 pub(crate) fn infer(
     signal: Signal,
-    functions: Functions,
+    functions: FunctionRegistry,
     statements: &[&str],
     conditions: &[&str],
-) -> Result<Level, StatementError> {
+) -> Result<ContextLevel, StatementError> {
     let invalid = |text: &str, error| StatementError {
         text: text.to_owned(),
         error,
@@ -63,13 +63,13 @@ pub(crate) fn infer(
         let condition = parser::expression(text);
         trees.push(condition.map_err(|error| invalid(text, error))?);
     }
-    let mut hints = Hints::default();
+    let mut hints = ContextHints::default();
     trees.iter().for_each(|tree| hints.gather(tree));
     let candidates = PRIORITY.into_iter().filter(|level| belongs(*level, signal));
     let named = candidates
         .clone()
         .find(|level| hints.levels.contains(level));
-    let fits = |level: &Level| {
+    let fits = |level: &ContextLevel| {
         let known: BTreeSet<&str> = known(functions, *level)
             .map(|function| function.name)
             .collect();
@@ -81,7 +81,7 @@ pub(crate) fn infer(
         return Err(invalid(first, CompileError::new(0, message)));
     }
     let Some(named) = named else {
-        let names: Vec<&str> = candidates.clone().map(Level::name).collect();
+        let names: Vec<&str> = candidates.clone().map(ContextLevel::name).collect();
         // Client information is available in every context.
         let found = candidates
             .clone()
@@ -101,19 +101,21 @@ pub(crate) fn infer(
 }
 
 /// Whether a context exists for a signal.
-pub(crate) const fn belongs(level: Level, signal: Signal) -> bool {
+pub(crate) const fn belongs(level: ContextLevel, signal: Signal) -> bool {
     match level {
-        Level::Resource | Level::Scope => true,
-        Level::Log => matches!(signal, Signal::Logs),
-        Level::Span | Level::SpanEvent => matches!(signal, Signal::Traces),
-        Level::Metric | Level::DataPoint | Level::Exemplar => matches!(signal, Signal::Metrics),
+        ContextLevel::Resource | ContextLevel::Scope => true,
+        ContextLevel::Log => matches!(signal, Signal::Logs),
+        ContextLevel::Span | ContextLevel::SpanEvent => matches!(signal, Signal::Traces),
+        ContextLevel::Metric | ContextLevel::DataPoint | ContextLevel::Exemplar => {
+            matches!(signal, Signal::Metrics)
+        }
     }
 }
 
-impl<'t> Hints<'t> {
+impl<'t> ContextHints<'t> {
     fn gather(&mut self, expression: &'t Expression) {
         match &expression.node {
-            Node::Path(segments) => {
+            SyntaxNode::Path(segments) => {
                 let first = &segments[0];
                 if !self.locals.iter().any(|names| names.contains(&first.name)) {
                     self.has_paths = true;
@@ -125,7 +127,7 @@ impl<'t> Hints<'t> {
                     .flat_map(|segment| &segment.keys)
                     .for_each(|key| self.gather(key));
             }
-            Node::Call(call) => {
+            SyntaxNode::Call(call) => {
                 self.functions.insert(&call.name);
                 call.arguments
                     .iter()
@@ -133,32 +135,36 @@ impl<'t> Hints<'t> {
                 call.keys.iter().for_each(|key| self.gather(key));
             }
             // An upper-case name may also be a function, such as `SHA256`.
-            Node::Name(name) if !name.contains(|letter: char| letter.is_ascii_lowercase()) => {
-                if !known(Functions::Transform, Level::Log).any(|function| function.name == name) {
+            SyntaxNode::Name(name)
+                if !name.contains(|letter: char| letter.is_ascii_lowercase()) =>
+            {
+                if !known(FunctionRegistry::Transform, ContextLevel::Log)
+                    .any(|function| function.name == name)
+                {
                     self.symbols.insert(name);
                 }
             }
-            Node::List(values) | Node::All(values) | Node::Any(values) => {
+            SyntaxNode::List(values) | SyntaxNode::All(values) | SyntaxNode::Any(values) => {
                 values.iter().for_each(|value| self.gather(value));
             }
-            Node::Map(entries) => entries.iter().for_each(|(_, value)| self.gather(value)),
-            Node::Lambda(names, body) => {
+            SyntaxNode::Map(entries) => entries.iter().for_each(|(_, value)| self.gather(value)),
+            SyntaxNode::Lambda(names, body) => {
                 self.locals.push(names);
                 self.gather(body);
                 self.locals.pop();
             }
-            Node::Signed(_, value) | Node::Not(value) => self.gather(value),
-            Node::Math(_, left, right) | Node::Compare(_, left, right) => {
+            SyntaxNode::Signed(_, value) | SyntaxNode::Not(value) => self.gather(value),
+            SyntaxNode::Math(_, left, right) | SyntaxNode::Compare(_, left, right) => {
                 self.gather(left);
                 self.gather(right);
             }
-            Node::Nil
-            | Node::Bool(_)
-            | Node::Int(_)
-            | Node::Double(_)
-            | Node::Text(_)
-            | Node::Bytes(_)
-            | Node::Name(_) => {}
+            SyntaxNode::Nil
+            | SyntaxNode::Bool(_)
+            | SyntaxNode::Int(_)
+            | SyntaxNode::Double(_)
+            | SyntaxNode::Text(_)
+            | SyntaxNode::Bytes(_)
+            | SyntaxNode::Name(_) => {}
         }
     }
 }

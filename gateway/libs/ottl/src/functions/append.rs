@@ -1,23 +1,23 @@
 //! List editors.
 
 use super::editors::{inputs, target};
-use super::{Argument, Function, Kind, editor, optional, required};
-use crate::context::Context;
-use crate::eval::Scope;
+use super::{CompiledArgument, OttlFunction, ParameterKind, editor, optional, required};
+use crate::context::EvalContext;
+use crate::eval::EvalScope;
 use crate::{EvalError, Value, coerce};
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     editor(
         "append",
         &[
-            required("target", Kind::Path),
-            optional("value", Kind::Any),
-            optional("values", Kind::Anys),
+            required("target", ParameterKind::Path),
+            optional("value", ParameterKind::Any),
+            optional("values", ParameterKind::Anys),
         ],
         append,
     )
     .checked(|arguments, _| match arguments {
-        [_, Argument::Absent, Argument::Absent] => Err(
+        [_, CompiledArgument::Absent, CompiledArgument::Absent] => Err(
             "at least one of the optional arguments ('value' or 'values') must be provided"
                 .to_owned(),
         ),
@@ -26,18 +26,18 @@ pub(super) const TABLE: &[Function] = &[
     editor(
         "delete_index",
         &[
-            required("target", Kind::Path),
-            required("start_index", Kind::Int),
-            optional("end_index", Kind::Int),
+            required("target", ParameterKind::Path),
+            required("start_index", ParameterKind::Int),
+            optional("end_index", ParameterKind::Int),
         ],
         delete_index,
     ),
 ];
 
 /// A target that is not a list becomes the first element of one.
-fn append(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
+fn append(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
     let target = target(arguments)?;
-    let scope = Scope::of(context);
+    let scope = EvalScope::of(context);
     let mut list = match target.get(scope)? {
         Value::Nil => Vec::new(),
         Value::List(values) => values,
@@ -54,9 +54,12 @@ fn append(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalE
     target.set(context, &list)
 }
 
-fn delete_index(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
+fn delete_index(
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
+) -> Result<(), EvalError> {
     let target = target(arguments)?;
-    let mut list = coerce::list(target.get(Scope::of(context))?.into_owned())?;
+    let mut list = coerce::list(target.get(EvalScope::of(context))?.into_owned())?;
     let inputs = inputs(arguments, context);
     let start = inputs.int(1)?;
     let end = inputs.int_or(2, start.saturating_add(1))?;

@@ -3,30 +3,43 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use super::{Function, Inputs, Kind, converter, literal_text, optional, required};
+use super::{
+    FunctionInputs, OttlFunction, ParameterKind, converter, literal_text, optional, required,
+};
 use crate::tree::ComparisonOperator;
-use crate::value::{Map, MapBuilder, compare};
+use crate::value::{MapBuilder, OrderedMap, compare};
 use crate::{EvalError, Value, coerce};
 
-pub(super) const TABLE: &[Function] = &[
-    converter("Keys", &[required("target", Kind::Map)], |inputs| {
-        let Map(entries) = inputs.map(0)?;
-        Ok(Value::List(
-            entries
-                .into_iter()
-                .map(|(key, _)| Value::Text(key))
-                .collect(),
-        ))
-    }),
-    converter("Values", &[required("target", Kind::Map)], |inputs| {
-        let Map(entries) = inputs.map(0)?;
-        Ok(Value::List(
-            entries.into_iter().map(|(_, value)| value).collect(),
-        ))
-    }),
+pub(super) const TABLE: &[OttlFunction] = &[
+    converter(
+        "Keys",
+        &[required("target", ParameterKind::Map)],
+        |inputs| {
+            let OrderedMap(entries) = inputs.map(0)?;
+            Ok(Value::List(
+                entries
+                    .into_iter()
+                    .map(|(key, _)| Value::Text(key))
+                    .collect(),
+            ))
+        },
+    ),
+    converter(
+        "Values",
+        &[required("target", ParameterKind::Map)],
+        |inputs| {
+            let OrderedMap(entries) = inputs.map(0)?;
+            Ok(Value::List(
+                entries.into_iter().map(|(_, value)| value).collect(),
+            ))
+        },
+    ),
     converter(
         "ContainsValue",
-        &[required("target", Kind::List), required("item", Kind::Any)],
+        &[
+            required("target", ParameterKind::List),
+            required("item", ParameterKind::Any),
+        ],
         |inputs| {
             let (values, item) = (inputs.list(0)?, inputs.any(1)?);
             Ok(position(&values, &item).is_some().into())
@@ -34,7 +47,10 @@ pub(super) const TABLE: &[Function] = &[
     ),
     converter(
         "Index",
-        &[required("target", Kind::Any), required("value", Kind::Any)],
+        &[
+            required("target", ParameterKind::Any),
+            required("value", ParameterKind::Any),
+        ],
         |inputs| {
             let found = match (inputs.any(0)?, inputs.any(1)?) {
                 (Value::Text(text), Value::Text(part)) => text.find(&*part),
@@ -51,17 +67,17 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "SliceToMap",
         &[
-            required("target", Kind::List),
-            optional("key_path", Kind::WrittenTexts),
-            optional("value_path", Kind::WrittenTexts),
+            required("target", ParameterKind::List),
+            optional("key_path", ParameterKind::WrittenTexts),
+            optional("value_path", ParameterKind::WrittenTexts),
         ],
         slice_to_map,
     ),
     converter(
         "Sort",
         &[
-            required("target", Kind::Any),
-            optional("order", Kind::WrittenText),
+            required("target", ParameterKind::Any),
+            optional("order", ParameterKind::WrittenText),
         ],
         |inputs| {
             let values = match inputs.any(0)? {
@@ -93,8 +109,8 @@ fn position(values: &[Value<'_>], wanted: &Value<'_>) -> Option<usize> {
         .position(|value| compare(value, ComparisonOperator::Equal, wanted))
 }
 
-fn slice_to_map(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
-    let (keys, values) = (inputs.texts(1)?, inputs.texts(2)?);
+fn slice_to_map(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
+    let (keys, values) = (inputs.strings(1)?, inputs.strings(2)?);
     let (has_keys, has_values) = (inputs.has(1), inputs.has(2));
     let mut result = MapBuilder::default();
     for (index, part) in inputs.list(0)?.into_iter().enumerate() {

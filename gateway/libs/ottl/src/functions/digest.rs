@@ -10,11 +10,11 @@ use sha2::{Sha256, Sha512};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::text::TARGET;
-use super::{Function, Inputs, Kind, converter, optional, required};
+use super::{FunctionInputs, OttlFunction, ParameterKind, converter, optional, required};
 use crate::path::hex;
 use crate::{EvalError, Value};
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     converter("MD5", TARGET, digest::<Md5>),
     converter("SHA1", TARGET, digest::<Sha1>),
     converter("SHA256", TARGET, digest::<Sha256>),
@@ -45,8 +45,8 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "Base64Encode",
         &[
-            required("target", Kind::Text),
-            optional("variant", Kind::Text),
+            required("target", ParameterKind::Text),
+            optional("variant", ParameterKind::Text),
         ],
         |inputs| {
             let text = inputs.text(0)?;
@@ -62,8 +62,8 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "Decode",
         &[
-            required("target", Kind::Any),
-            required("encoding", Kind::Text),
+            required("target", ParameterKind::Any),
+            required("encoding", ParameterKind::Text),
         ],
         |inputs| {
             let encoding = inputs.text(1)?;
@@ -95,7 +95,7 @@ pub(super) const TABLE: &[Function] = &[
     }),
 ];
 
-fn digest<D: Digest>(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+fn digest<D: Digest>(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     Ok(hex(&D::digest(inputs.text(0)?.as_bytes())).into())
 }
 

@@ -6,28 +6,29 @@ use std::collections::HashSet;
 use regex::Regex;
 
 use super::{
-    Argument, Function, Inputs, Kind, editor, literal_text, optional, ready, required, written,
+    CompiledArgument, FunctionInputs, OttlFunction, ParameterKind, editor, literal_text, optional,
+    ready, required, written,
 };
-use crate::context::Context;
-use crate::eval::{Expr, Scope};
-use crate::path::Path;
+use crate::context::EvalContext;
+use crate::eval::{EvalScope, Expr};
+use crate::path::ResolvedPath;
 use crate::record::EncodedAttribute;
-use crate::value::Map;
+use crate::value::OrderedMap;
 use crate::{EvalError, Value};
 
-const TARGET: super::Parameter = required("target", Kind::Path);
+const TARGET: super::FunctionParameter = required("target", ParameterKind::Path);
 
-pub(super) const TABLE: &[Function] = &[
-    editor("set", &[TARGET, required("value", Kind::Any)], set).checked(|arguments, _| {
+pub(super) const TABLE: &[OttlFunction] = &[
+    editor("set", &[TARGET, required("value", ParameterKind::Any)], set).checked(|arguments, _| {
         if let (Some(key), Some(value)) = (target_key(arguments), written(arguments, 1))
             && !matches!(value, Value::Nil)
             && let Ok(value) = value.encoded()
         {
-            arguments[1] = Argument::ready(EncodedAttribute::new(key, &value));
+            arguments[1] = CompiledArgument::ready(EncodedAttribute::new(key, &value));
         }
         Ok(())
     }),
-    editor("delete_key", &[TARGET, required("key", Kind::Text)], |arguments, context| {
+    editor("delete_key", &[TARGET, required("key", ParameterKind::Text)], |arguments, context| {
         let target = target(arguments)?;
         match literal_text(arguments, 1) {
             Some(key) => target.remove(context, key),
@@ -37,17 +38,17 @@ pub(super) const TABLE: &[Function] = &[
             }
         }
     }),
-    editor("keep_keys", &[TARGET, required("keys", Kind::Texts)], |arguments, context| {
+    editor("keep_keys", &[TARGET, required("keys", ParameterKind::Texts)], |arguments, context| {
         let target = target(arguments)?;
         if let Some(keys) = ready::<HashSet<String>>(arguments, 1) {
             return target.retain(context, |key| keys.contains(key));
         }
-        let keys = inputs(arguments, context).texts(1)?;
+        let keys = inputs(arguments, context).strings(1)?;
         let keys: HashSet<String> = keys.into_iter().map(Into::into).collect();
         target.retain(context, |key| keys.contains(key))
     })
     .checked(|arguments, _| {
-        let Some(Argument::List(keys)) = arguments.get(1) else {
+        let Some(CompiledArgument::List(keys)) = arguments.get(1) else {
             return Ok(());
         };
         let written = keys.iter().map(|key| match key.literal() {
@@ -55,7 +56,7 @@ pub(super) const TABLE: &[Function] = &[
             _ => None,
         });
         if let Some(keys) = written.collect::<Option<HashSet<String>>>() {
-            arguments[1] = Argument::ready(keys);
+            arguments[1] = CompiledArgument::ready(keys);
         }
         Ok(())
     }),
@@ -71,8 +72,8 @@ pub(super) const TABLE: &[Function] = &[
         "limit",
         &[
             TARGET,
-            required("limit", Kind::WrittenInt),
-            required("priority_keys", Kind::WrittenTexts),
+            required("limit", ParameterKind::WrittenInt),
+            required("priority_keys", ParameterKind::WrittenTexts),
         ],
         limit,
     )
@@ -81,7 +82,7 @@ pub(super) const TABLE: &[Function] = &[
             return Ok(());
         };
         let first = match arguments.get(2) {
-            Some(Argument::List(keys)) => keys.len() as i64,
+            Some(CompiledArgument::List(keys)) => keys.len() as i64,
             _ => 0,
         };
         match *limit {
@@ -96,7 +97,7 @@ pub(super) const TABLE: &[Function] = &[
     }),
     editor(
         "merge_maps",
-        &[TARGET, required("source", Kind::Map), required("strategy", Kind::WrittenText)],
+        &[TARGET, required("source", ParameterKind::Map), required("strategy", ParameterKind::WrittenText)],
         merge_maps,
     )
     .checked(|arguments, _| match literal_text(arguments, 2) {
@@ -115,9 +116,9 @@ pub(super) const TABLE: &[Function] = &[
         "truncate_all",
         &[
             TARGET,
-            required("limit", Kind::WrittenInt),
-            optional("utf8_safe", Kind::WrittenBool),
-            optional("truncation_marker", Kind::WrittenText),
+            required("limit", ParameterKind::WrittenInt),
+            optional("utf8_safe", ParameterKind::WrittenBool),
+            optional("truncation_marker", ParameterKind::WrittenText),
         ],
         truncate_all,
     )
@@ -135,16 +136,20 @@ pub(super) const TABLE: &[Function] = &[
     }),
 ];
 
-const MATCHING: &[super::Parameter] = &[TARGET, required("pattern", Kind::Pattern)];
+const MATCHING: &[super::FunctionParameter] =
+    &[TARGET, required("pattern", ParameterKind::Pattern)];
 
-pub(super) fn inputs<'v>(arguments: &'v [Argument], context: &'v Context<'_>) -> Inputs<'v> {
-    Inputs::new(arguments, Scope::of(context))
+pub(super) fn inputs<'v>(
+    arguments: &'v [CompiledArgument],
+    context: &'v EvalContext<'_>,
+) -> FunctionInputs<'v> {
+    FunctionInputs::new(arguments, EvalScope::of(context))
 }
 
 /// The target of an editor, which is its first argument.
-pub(super) fn target(arguments: &[Argument]) -> Result<&Path, EvalError> {
+pub(super) fn target(arguments: &[CompiledArgument]) -> Result<&ResolvedPath, EvalError> {
     match arguments.first() {
-        Some(Argument::Path(path)) => Ok(path),
+        Some(CompiledArgument::Path(path)) => Ok(path),
         _ => Err(EvalError::new("the target is missing")),
     }
 }
@@ -152,12 +157,12 @@ pub(super) fn target(arguments: &[Argument]) -> Result<&Path, EvalError> {
 /// Returns a regular expression that does not borrow the telemetry. A literal one is not cloned,
 /// because a clone starts with an empty match cache.
 fn pattern<'a>(
-    arguments: &'a [Argument],
+    arguments: &'a [CompiledArgument],
     index: usize,
-    context: &Context<'_>,
+    context: &EvalContext<'_>,
 ) -> Result<Cow<'a, Regex>, EvalError> {
     match arguments.get(index) {
-        Some(Argument::Pattern(pattern)) => Ok(Cow::Borrowed(pattern)),
+        Some(CompiledArgument::Pattern(pattern)) => Ok(Cow::Borrowed(pattern)),
         _ => {
             let pattern = inputs(arguments, context).pattern(index)?;
             Ok(Cow::Owned(pattern.into_owned()))
@@ -165,15 +170,15 @@ fn pattern<'a>(
     }
 }
 
-fn target_key(arguments: &[Argument]) -> Option<&str> {
+fn target_key(arguments: &[CompiledArgument]) -> Option<&str> {
     target(arguments).ok()?.attribute_key()
 }
 
-fn set(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
+fn set(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
     if let Some(entry) = ready(arguments, 1) {
         return target(arguments)?.set_entry(context, entry);
     }
-    if let Some(Argument::Value(Expr::Path(source))) = arguments.get(1)
+    if let Some(CompiledArgument::Value(Expr::Path(source))) = arguments.get(1)
         && target(arguments)?.copy(source, context)
     {
         return Ok(());
@@ -191,13 +196,13 @@ fn set(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalErro
     target(arguments)?.set(context, &value)
 }
 
-fn limit(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
+fn limit(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
     let inputs = inputs(arguments, context);
     let limit = usize::try_from(inputs.int(1)?).unwrap_or_default();
-    let first = inputs.texts(2)?;
+    let first = inputs.strings(2)?;
     let first: Vec<String> = first.into_iter().map(Into::into).collect();
     let target = target(arguments)?;
-    let Map(entries) = target.map(context)?;
+    let OrderedMap(entries) = target.map(context)?;
     if entries.len() <= limit {
         return Ok(());
     }
@@ -214,9 +219,12 @@ fn limit(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalEr
     })
 }
 
-fn merge_maps(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
+fn merge_maps(
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
+) -> Result<(), EvalError> {
     let inputs = inputs(arguments, context);
-    let Map(source) = inputs.map(1)?.into_owned();
+    let OrderedMap(source) = inputs.map(1)?.into_owned();
     let (adds, replaces) = match &*inputs.text(2)? {
         "insert" => (true, false),
         "update" => (false, true),
@@ -229,7 +237,10 @@ fn merge_maps(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), E
     )
 }
 
-fn truncate_all(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
+fn truncate_all(
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
+) -> Result<(), EvalError> {
     let inputs = inputs(arguments, context);
     let limit = usize::try_from(inputs.int(1)?).unwrap_or_default();
     let marker = inputs.text_or(3, "")?.into_owned();

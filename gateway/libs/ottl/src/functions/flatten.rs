@@ -3,21 +3,21 @@
 use std::collections::HashMap;
 
 use super::editors::{inputs, target};
-use super::{Function, Kind, editor, optional, required, written};
+use super::{OttlFunction, ParameterKind, editor, optional, required, written};
 use crate::Value;
-use crate::value::{Map, MapBuilder};
+use crate::value::{MapBuilder, OrderedMap};
 
-pub(super) const TABLE: &[Function] = &[editor(
+pub(super) const TABLE: &[OttlFunction] = &[editor(
     "flatten",
     &[
-        required("target", Kind::Path),
-        optional("prefix", Kind::WrittenText),
-        optional("depth", Kind::WrittenInt),
-        optional("resolve_conflicts", Kind::WrittenBool),
+        required("target", ParameterKind::Path),
+        optional("prefix", ParameterKind::WrittenText),
+        optional("depth", ParameterKind::WrittenInt),
+        optional("resolve_conflicts", ParameterKind::WrittenBool),
     ],
     |arguments, context| {
         let target = target(arguments)?;
-        let Map(entries) = target.map(context)?;
+        let OrderedMap(entries) = target.map(context)?;
         let inputs = inputs(arguments, context);
         let prefix = inputs.text_or(1, "")?.into_owned();
         let mut flat = Flattener {
@@ -59,7 +59,7 @@ struct Flattener {
 impl Flattener {
     fn add(&mut self, key: String, value: Value<'static>, depth: i64) {
         match value {
-            Value::Map(Map(entries)) if depth < self.depth_max => {
+            Value::Map(OrderedMap(entries)) if depth < self.depth_max => {
                 for (inner, value) in entries {
                     self.add(join(&key, &inner), value, depth + 1);
                 }

@@ -1,14 +1,14 @@
 //! `Format`, with the verbs of Go's `fmt.Sprintf`.
 
-use super::{Function, Kind, converter, required};
+use super::{OttlFunction, ParameterKind, converter, required};
 use crate::Value;
 use crate::path::hex;
 
-pub(super) const TABLE: &[Function] = &[converter(
+pub(super) const TABLE: &[OttlFunction] = &[converter(
     "Format",
     &[
-        required("format", Kind::WrittenText),
-        required("vals", Kind::Anys),
+        required("format", ParameterKind::WrittenText),
+        required("vals", ParameterKind::Anys),
     ],
     |inputs| {
         let values = inputs.parts(1).iter().map(|value| value.get(inputs.scope));

@@ -8,17 +8,20 @@ use std::collections::HashMap;
 use regex::Regex;
 
 use super::text::NO_GROUP;
-use super::{Argument, Compile, Function, Inputs, Kind, converter, optional, required};
-use crate::value::Map;
+use super::{
+    Compile, CompiledArgument, FunctionInputs, OttlFunction, ParameterKind, converter, optional,
+    required,
+};
+use crate::value::OrderedMap;
 use crate::{EvalError, Value, coerce};
 
-pub(super) const TABLE: &[Function] = &[converter(
+pub(super) const TABLE: &[OttlFunction] = &[converter(
     "ExtractGrokPatterns",
     &[
-        required("target", Kind::Text),
-        required("pattern", Kind::Text),
-        optional("named_captures_only", Kind::WrittenBool),
-        optional("pattern_definitions", Kind::WrittenTexts),
+        required("target", ParameterKind::Text),
+        required("pattern", ParameterKind::Text),
+        optional("named_captures_only", ParameterKind::WrittenBool),
+        optional("pattern_definitions", ParameterKind::WrittenTexts),
     ],
     extract,
 )
@@ -31,14 +34,14 @@ const NAMED_LEVELS_MAX: usize = 50;
 
 /// A compiled grok pattern.
 #[derive(Debug)]
-struct Grok {
+struct GrokPattern {
     regex: Regex,
     /// The output key and type of each capture group.
-    fields: HashMap<String, (String, Type)>,
+    fields: HashMap<String, (String, CaptureType)>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Type {
+enum CaptureType {
     Text,
     Int,
     Double,
@@ -46,12 +49,12 @@ enum Type {
 }
 
 /// Compiles the pattern at load time if it is a literal.
-fn prepare(arguments: &mut [Argument], compile: Compile) -> Result<(), String> {
-    let Some(Argument::Value(pattern)) = arguments.get(1) else {
+fn prepare(arguments: &mut [CompiledArgument], compile: Compile) -> Result<(), String> {
+    let Some(CompiledArgument::Value(pattern)) = arguments.get(1) else {
         return Ok(());
     };
     let mut definitions = Vec::new();
-    if let Some(Argument::List(given)) = arguments.get(3) {
+    if let Some(CompiledArgument::List(given)) = arguments.get(3) {
         for definition in given {
             if let Some(Value::Text(definition)) = definition.literal() {
                 definitions.push(&**definition);
@@ -61,32 +64,32 @@ fn prepare(arguments: &mut [Argument], compile: Compile) -> Result<(), String> {
     let names_only = matches!(super::written(arguments, 2), Some(Value::Bool(true)));
     let prepared = match pattern.literal() {
         Some(Value::Text(source)) => {
-            Argument::ready(Grok::new(source, names_only, &definitions, compile)?)
+            CompiledArgument::ready(GrokPattern::new(source, names_only, &definitions, compile)?)
         }
         _ => {
             known(&definitions)?;
-            Argument::PatternOf(pattern.clone(), compile)
+            CompiledArgument::PatternOf(pattern.clone(), compile)
         }
     };
     arguments[1] = prepared;
     Ok(())
 }
 
-fn extract(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+fn extract(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let own;
     let grok = match inputs.argument(1) {
-        Argument::PatternOf(source, compile) => {
+        CompiledArgument::PatternOf(source, compile) => {
             let source = coerce::text(source.get(inputs.scope)?)?;
-            let definitions = inputs.texts(3)?;
+            let definitions = inputs.strings(3)?;
             let definitions: Vec<&str> = definitions.iter().map(|text| &**text).collect();
-            let grok = Grok::new(&source, inputs.bool_or(2, false)?, &definitions, *compile);
+            let grok = GrokPattern::new(&source, inputs.bool_or(2, false)?, &definitions, *compile);
             own = grok.map_err(EvalError::new)?;
             &own
         }
         _ => inputs.ready(1)?,
     };
     let text = inputs.text(0)?;
-    let mut found = Map::default();
+    let mut found = OrderedMap::default();
     let Some(groups) = grok.regex.captures(&text) else {
         return Ok(found.into());
     };
@@ -107,7 +110,7 @@ fn extract(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     Ok(found.into())
 }
 
-impl Type {
+impl CaptureType {
     fn new(name: &str) -> Result<Self, String> {
         match name {
             "" | "string" => Ok(Self::Text),
@@ -143,14 +146,14 @@ fn known<'d>(definitions: &[&'d str]) -> Result<HashMap<&'d str, &'d str>, Strin
     definitions.collect()
 }
 
-impl Grok {
+impl GrokPattern {
     fn new(
         pattern: &str,
         names_only: bool,
         definitions: &[&str],
         compile: Compile,
     ) -> Result<Self, String> {
-        let mut expansion = Expansion {
+        let mut expansion = GrokExpansion {
             known: known(definitions)?,
             names_only,
             out: String::new(),
@@ -166,15 +169,15 @@ impl Grok {
     }
 }
 
-struct Expansion<'d> {
+struct GrokExpansion<'d> {
     known: HashMap<&'d str, &'d str>,
     /// Whether only references with a field name are captured.
     names_only: bool,
     out: String,
-    fields: HashMap<String, (String, Type)>,
+    fields: HashMap<String, (String, CaptureType)>,
 }
 
-impl Expansion<'_> {
+impl GrokExpansion<'_> {
     fn add(&mut self, pattern: &str, level: usize) -> Result<(), String> {
         if level > NAMED_LEVELS_MAX || self.out.len() > EXPANDED_BYTES_MAX {
             return Err("the grok pattern is too large or recursive".to_owned());
@@ -189,7 +192,7 @@ impl Expansion<'_> {
             let mut parts = reference.splitn(3, ':');
             let name = parts.next().unwrap_or_default();
             let field = parts.next();
-            let kind = Type::new(parts.next().unwrap_or_default())?;
+            let kind = CaptureType::new(parts.next().unwrap_or_default())?;
             let inner = self
                 .known
                 .get(name)
@@ -226,7 +229,7 @@ mod tests {
                 .replace(r"\b", r"(?-u:\b)");
             Regex::new(&ascii).map_err(crate::RegexError::new)
         };
-        let grok = Grok::new(pattern, true, &[], compile).unwrap();
+        let grok = GrokPattern::new(pattern, true, &[], compile).unwrap();
         let Some(groups) = grok.regex.captures(line) else {
             return "no match".to_owned();
         };

@@ -5,29 +5,31 @@ use std::borrow::Cow;
 
 use regex::Regex;
 
-use super::{Argument, Function, Glob, Run, ready, written};
-use crate::eval::{Expr, Lambda, Scope};
-use crate::value::{Map, Time};
+use super::{CompiledArgument, FunctionImpl, Glob, OttlFunction, ready, written};
+use crate::eval::{EvalScope, Expr, Lambda};
+use crate::value::{OrderedMap, Time};
 use crate::{EvalError, Value, coerce};
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Inputs<'v> {
-    arguments: &'v [Argument],
-    pub(crate) scope: Scope<'v>,
+pub(crate) struct FunctionInputs<'v> {
+    arguments: &'v [CompiledArgument],
+    pub(crate) scope: EvalScope<'v>,
 }
 
-impl<'v> Inputs<'v> {
-    pub(crate) fn new(arguments: &'v [Argument], scope: Scope<'v>) -> Self {
+impl<'v> FunctionInputs<'v> {
+    pub(crate) fn new(arguments: &'v [CompiledArgument], scope: EvalScope<'v>) -> Self {
         Self { arguments, scope }
     }
 
-    pub(crate) fn argument(&self, index: usize) -> &'v Argument {
-        self.arguments.get(index).unwrap_or(&Argument::Absent)
+    pub(crate) fn argument(&self, index: usize) -> &'v CompiledArgument {
+        self.arguments
+            .get(index)
+            .unwrap_or(&CompiledArgument::Absent)
     }
 
     /// Whether an optional argument was given.
     pub(crate) fn has(&self, index: usize) -> bool {
-        !matches!(self.argument(index), Argument::Absent)
+        !matches!(self.argument(index), CompiledArgument::Absent)
     }
 
     /// Returns the value that was precomputed for an argument.
@@ -43,8 +45,8 @@ impl<'v> Inputs<'v> {
 
     pub(crate) fn any(&self, index: usize) -> Result<Value<'v>, EvalError> {
         match self.argument(index) {
-            Argument::Value(value) => value.get(self.scope),
-            Argument::Path(path) => path.get(self.scope),
+            CompiledArgument::Value(value) => value.get(self.scope),
+            CompiledArgument::Path(path) => path.get(self.scope),
             _ => Ok(Value::Nil),
         }
     }
@@ -106,7 +108,7 @@ impl<'v> Inputs<'v> {
         coerce::duration(&self.any(index)?)
     }
 
-    pub(crate) fn map(&self, index: usize) -> Result<Map<'v>, EvalError> {
+    pub(crate) fn map(&self, index: usize) -> Result<OrderedMap<'v>, EvalError> {
         coerce::map(self.any(index)?)
     }
 
@@ -117,13 +119,13 @@ impl<'v> Inputs<'v> {
     /// The elements of a list literal.
     pub(crate) fn parts(&self, index: usize) -> &'v [Expr] {
         match self.argument(index) {
-            Argument::List(values) => values,
+            CompiledArgument::List(values) => values,
             _ => &[],
         }
     }
 
     /// Evaluates a list literal of strings.
-    pub(crate) fn texts(&self, index: usize) -> Result<Vec<Cow<'v, str>>, EvalError> {
+    pub(crate) fn strings(&self, index: usize) -> Result<Vec<Cow<'v, str>>, EvalError> {
         let parts = self.parts(index).iter();
         parts
             .map(|part| coerce::text(part.get(self.scope)?))
@@ -132,8 +134,8 @@ impl<'v> Inputs<'v> {
 
     pub(crate) fn pattern(&self, index: usize) -> Result<Cow<'v, Regex>, EvalError> {
         match self.argument(index) {
-            Argument::Pattern(pattern) => Ok(Cow::Borrowed(pattern)),
-            Argument::PatternOf(source, compile) => {
+            CompiledArgument::Pattern(pattern) => Ok(Cow::Borrowed(pattern)),
+            CompiledArgument::PatternOf(source, compile) => {
                 let source = coerce::text(source.get(self.scope)?)?;
                 Ok(Cow::Owned(compile(&source)?))
             }
@@ -143,8 +145,8 @@ impl<'v> Inputs<'v> {
 
     pub(crate) fn glob(&self, index: usize) -> Result<Cow<'v, Glob>, EvalError> {
         match self.argument(index) {
-            Argument::Glob(glob) => Ok(Cow::Borrowed(glob)),
-            Argument::GlobOf(source) => {
+            CompiledArgument::Glob(glob) => Ok(Cow::Borrowed(glob)),
+            CompiledArgument::GlobOf(source) => {
                 let source = coerce::text(source.get(self.scope)?)?;
                 Glob::new(&source).map(Cow::Owned).map_err(EvalError::new)
             }
@@ -154,21 +156,21 @@ impl<'v> Inputs<'v> {
 
     pub(crate) fn lambda(&self, index: usize) -> Result<&'v Lambda, EvalError> {
         match self.argument(index) {
-            Argument::Lambda(lambda) => Ok(lambda),
+            CompiledArgument::Lambda(lambda) => Ok(lambda),
             _ => Err(EvalError::new("the lambda is missing")),
         }
     }
 }
 
-impl Function {
+impl OttlFunction {
     /// Applies a one-argument converter to a string.
-    pub(crate) fn convert(&self, text: &str, scope: Scope<'_>) -> Result<String, EvalError> {
-        let Run::Convert(run) = self.run else {
+    pub(crate) fn convert(&self, text: &str, scope: EvalScope<'_>) -> Result<String, EvalError> {
+        let FunctionImpl::Convert(run) = self.run else {
             return Err(EvalError::new("an editor does not return a value"));
         };
         let text = Value::from(text.to_owned());
-        let arguments = [Argument::Value(Expr::Literal(text))];
-        match run(Inputs::new(&arguments, scope))? {
+        let arguments = [CompiledArgument::Value(Expr::Literal(text))];
+        match run(FunctionInputs::new(&arguments, scope))? {
             Value::Text(text) => Ok(text.into_owned()),
             _ => Err(EvalError::new("the replacement value must be a string")),
         }

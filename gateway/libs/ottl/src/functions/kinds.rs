@@ -1,12 +1,12 @@
 //! Type tests and type conversions.
 
-use super::{Function, Inputs, Kind, converter, required};
-use crate::value::{IdKind, Map};
+use super::{FunctionInputs, OttlFunction, ParameterKind, converter, required};
+use crate::value::{IdKind, OrderedMap};
 use crate::{EvalError, Value};
 
-const ANY: &[super::Parameter] = &[required("target", Kind::Any)];
+const ANY: &[super::FunctionParameter] = &[required("target", ParameterKind::Any)];
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     converter("IsString", ANY, |inputs| {
         Ok(matches!(inputs.any(0)?, Value::Text(_)).into())
     }),
@@ -32,28 +32,37 @@ pub(super) const TABLE: &[Function] = &[
         |inputs| Ok(is_empty(&inputs.any(0)?).into()),
     ),
     converter("Len", ANY, length),
-    converter("Coalesce", &[required("values", Kind::Anys)], coalesce).checked(|arguments, _| {
-        match arguments.first() {
-            Some(super::Argument::List(values)) if values.is_empty() => {
-                Err("Coalesce requires at least one argument".to_owned())
-            }
-            _ => Ok(()),
+    converter(
+        "Coalesce",
+        &[required("values", ParameterKind::Anys)],
+        coalesce,
+    )
+    .checked(|arguments, _| match arguments.first() {
+        Some(super::CompiledArgument::List(values)) if values.is_empty() => {
+            Err("Coalesce requires at least one argument".to_owned())
         }
-    }),
-    converter("String", &[required("target", Kind::TextLike)], |inputs| {
-        Ok(inputs.text_like(0)?.into())
-    }),
-    converter("Int", &[required("target", Kind::IntLike)], |inputs| {
-        Ok(crate::coerce::int_like(&inputs.any(0)?)?.into())
+        _ => Ok(()),
     }),
     converter(
+        "String",
+        &[required("target", ParameterKind::TextLike)],
+        |inputs| Ok(inputs.text_like(0)?.into()),
+    ),
+    converter(
+        "Int",
+        &[required("target", ParameterKind::IntLike)],
+        |inputs| Ok(crate::coerce::int_like(&inputs.any(0)?)?.into()),
+    ),
+    converter(
         "Double",
-        &[required("target", Kind::DoubleLike)],
+        &[required("target", ParameterKind::DoubleLike)],
         |inputs| Ok(inputs.double_like(0)?.into()),
     ),
-    converter("Bool", &[required("target", Kind::BoolLike)], |inputs| {
-        Ok(crate::coerce::boolean_like(&inputs.any(0)?)?.into())
-    }),
+    converter(
+        "Bool",
+        &[required("target", ParameterKind::BoolLike)],
+        |inputs| Ok(crate::coerce::boolean_like(&inputs.any(0)?)?.into()),
+    ),
     converter("TraceID", BYTES, |inputs| {
         Ok(Value::Id(IdKind::Trace(id("TraceID", inputs)?)))
     }),
@@ -65,7 +74,8 @@ pub(super) const TABLE: &[Function] = &[
     }),
 ];
 
-pub(super) const BYTES: &[super::Parameter] = &[required("target", Kind::BytesLike)];
+pub(super) const BYTES: &[super::FunctionParameter] =
+    &[required("target", ParameterKind::BytesLike)];
 
 /// Whether the value is the zero value of its type.
 fn is_empty(value: &Value<'_>) -> bool {
@@ -77,19 +87,19 @@ fn is_empty(value: &Value<'_>) -> bool {
         Value::Text(text) => text.is_empty(),
         Value::Bytes(bytes) => bytes.is_empty(),
         Value::List(values) => values.is_empty(),
-        Value::Map(Map(entries)) => entries.is_empty(),
+        Value::Map(OrderedMap(entries)) => entries.is_empty(),
         Value::Time(_) => false,
         Value::Id(id) => id.bytes().iter().all(|byte| *byte == 0),
         Value::Messages(_, messages) => messages.is_empty(),
     }
 }
 
-fn length(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+fn length(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let length = match inputs.any(0)? {
         Value::Text(text) => text.len(),
         Value::Bytes(bytes) => bytes.len(),
         Value::List(values) => values.len(),
-        Value::Map(Map(entries)) => entries.len(),
+        Value::Map(OrderedMap(entries)) => entries.len(),
         Value::Messages(_, messages) => messages.len(),
         other => {
             let kind = other.type_name();
@@ -101,7 +111,7 @@ fn length(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     Ok(Value::Int(length as i64))
 }
 
-fn coalesce(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+fn coalesce(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     for value in inputs.parts(0) {
         let value = value.get(inputs.scope)?;
         if !matches!(value, Value::Nil) {
@@ -112,7 +122,7 @@ fn coalesce(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
 }
 
 /// Parses an ID from raw bytes or hexadecimal digits.
-fn id<const N: usize>(name: &str, inputs: Inputs<'_>) -> Result<[u8; N], EvalError> {
+fn id<const N: usize>(name: &str, inputs: FunctionInputs<'_>) -> Result<[u8; N], EvalError> {
     let bytes = inputs.bytes_like(0)?;
     if let Ok(id) = <[u8; N]>::try_from(&*bytes) {
         return Ok(id);

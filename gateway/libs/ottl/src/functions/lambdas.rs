@@ -2,16 +2,16 @@
 
 use std::borrow::Cow;
 
-use super::{Function, Inputs, Kind, converter, optional, required};
-use crate::value::{Map, MapBuilder};
+use super::{FunctionInputs, OttlFunction, ParameterKind, converter, optional, required};
+use crate::value::{MapBuilder, OrderedMap};
 use crate::{EvalError, Value, coerce};
 
-const PREDICATE: &[super::Parameter] = &[
-    required("source", Kind::Any),
-    required("predicate", Kind::Lambda(2)),
+const PREDICATE: &[super::FunctionParameter] = &[
+    required("source", ParameterKind::Any),
+    required("predicate", ParameterKind::Lambda(2)),
 ];
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     converter("All", PREDICATE, |inputs| {
         for (key, value) in parts(inputs)?.0 {
             if !test(inputs, &key, &value)? {
@@ -41,9 +41,9 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "Find",
         &[
-            required("source", Kind::Any),
-            required("predicate", Kind::Lambda(2)),
-            optional("mapper", Kind::Lambda(2)),
+            required("source", ParameterKind::Any),
+            required("predicate", ParameterKind::Lambda(2)),
+            optional("mapper", ParameterKind::Lambda(2)),
         ],
         |inputs| {
             for (key, value) in parts(inputs)?.0 {
@@ -61,8 +61,8 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "MapEach",
         &[
-            required("source", Kind::Any),
-            required("mapper", Kind::Lambda(2)),
+            required("source", ParameterKind::Any),
+            required("mapper", ParameterKind::Lambda(2)),
         ],
         |inputs| {
             let (parts, is_map) = parts(inputs)?;
@@ -78,8 +78,8 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "MapKeys",
         &[
-            required("source", Kind::Map),
-            required("key_mapper", Kind::Lambda(2)),
+            required("source", ParameterKind::Map),
+            required("key_mapper", ParameterKind::Lambda(2)),
         ],
         |inputs| {
             let mut result = MapBuilder::default();
@@ -95,9 +95,9 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "Reduce",
         &[
-            required("source", Kind::Any),
-            required("seed", Kind::Any),
-            required("accumulator", Kind::Lambda(3)),
+            required("source", ParameterKind::Any),
+            required("seed", ParameterKind::Any),
+            required("accumulator", ParameterKind::Lambda(3)),
         ],
         |inputs| {
             let mut result = inputs.any(1)?;
@@ -112,9 +112,9 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "When",
         &[
-            required("condition", Kind::Lambda(0)),
-            required("true_value", Kind::Any),
-            required("false_value", Kind::Any),
+            required("condition", ParameterKind::Lambda(0)),
+            required("true_value", ParameterKind::Any),
+            required("false_value", ParameterKind::Any),
         ],
         |inputs| {
             if inputs.lambda(0)?.test(inputs.scope, &[])? {
@@ -129,9 +129,9 @@ pub(super) const TABLE: &[Function] = &[
 type Parts<'v> = Vec<(Value<'v>, Value<'v>)>;
 
 /// Returns the elements of the first argument with their keys or indexes, and whether it is a map.
-fn parts(inputs: Inputs<'_>) -> Result<(Parts<'_>, bool), EvalError> {
+fn parts(inputs: FunctionInputs<'_>) -> Result<(Parts<'_>, bool), EvalError> {
     match inputs.any(0)? {
-        Value::Map(Map(entries)) => {
+        Value::Map(OrderedMap(entries)) => {
             let entries = entries.into_iter();
             Ok((
                 entries
@@ -156,7 +156,7 @@ fn parts(inputs: Inputs<'_>) -> Result<(Parts<'_>, bool), EvalError> {
     }
 }
 
-fn test(inputs: Inputs<'_>, key: &Value<'_>, value: &Value<'_>) -> Result<bool, EvalError> {
+fn test(inputs: FunctionInputs<'_>, key: &Value<'_>, value: &Value<'_>) -> Result<bool, EvalError> {
     inputs
         .lambda(1)?
         .test(inputs.scope, &[key.borrowed(), value.borrowed()])
@@ -172,5 +172,7 @@ fn gather(parts: Parts<'_>, is_map: bool) -> Result<Value<'_>, EvalError> {
         let key: Cow<'_, str> = coerce::text(key)?;
         Ok((key, value))
     });
-    Ok(Value::Map(Map(entries.collect::<Result<_, EvalError>>()?)))
+    Ok(Value::Map(OrderedMap(
+        entries.collect::<Result<_, EvalError>>()?,
+    )))
 }

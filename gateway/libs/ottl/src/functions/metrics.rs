@@ -10,12 +10,12 @@ use protos::otlp::common::v1::any_value::Value as Any;
 use protos::otlp::common::v1::{AnyValue, KeyValue};
 use protos::otlp::metrics::v1::{Metric, metric::Data};
 
-use super::{Function, Kind, converter, required};
+use super::{OttlFunction, ParameterKind, converter, required};
 use crate::EvalError;
-use crate::context::Context;
+use crate::context::EvalContext;
 
 /// Functions of the metric context.
-pub(super) const METRIC: &[&[Function]] = &[
+pub(super) const METRIC: &[&[OttlFunction]] = &[
     aggregate::TABLE,
     convert::METRIC,
     extract::TABLE,
@@ -23,13 +23,13 @@ pub(super) const METRIC: &[&[Function]] = &[
     buckets::METRIC,
 ];
 /// Functions of the data point context.
-pub(super) const DATA_POINT: &[&[Function]] = &[convert::DATA_POINT, buckets::DATA_POINT];
+pub(super) const DATA_POINT: &[&[OttlFunction]] = &[convert::DATA_POINT, buckets::DATA_POINT];
 
 /// Functions available in metric conditions.
-pub(super) const CONDITIONS: &[Function] = &[
+pub(super) const CONDITIONS: &[OttlFunction] = &[
     converter(
         "HasAttrKeyOnDatapoint",
-        &[required("key", Kind::WrittenText)],
+        &[required("key", ParameterKind::WrittenText)],
         |inputs| {
             let key = inputs.text(0)?;
             let metric = inputs.scope.context.metric()?;
@@ -40,8 +40,8 @@ pub(super) const CONDITIONS: &[Function] = &[
     converter(
         "HasAttrOnDatapoint",
         &[
-            required("key", Kind::WrittenText),
-            required("expected_val", Kind::WrittenText),
+            required("key", ParameterKind::WrittenText),
+            required("expected_val", ParameterKind::WrittenText),
         ],
         |inputs| {
             let (key, expected) = (inputs.text(0)?, inputs.text(1)?);
@@ -123,7 +123,7 @@ fn attributes_mut(metric: &mut Metric) -> Vec<&mut Vec<KeyValue>> {
 }
 
 /// Adds a metric to the current scope. Statements also run on it.
-fn add(context: &mut Context<'_>, metric: &Metric) -> Result<(), EvalError> {
+fn add(context: &mut EvalContext<'_>, metric: &Metric) -> Result<(), EvalError> {
     use protos::otlp::Message;
     context.addable = context.addable.checked_sub(1).ok_or_else(|| {
         EvalError::new("too many metrics were added to one scope; add a condition that the new metric does not match")

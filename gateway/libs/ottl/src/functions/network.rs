@@ -5,15 +5,17 @@ use std::net::IpAddr;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use sha1::{Digest, Sha1};
 
-use super::{Argument, Function, Inputs, Kind, converter, optional, required};
+use super::{
+    CompiledArgument, FunctionInputs, OttlFunction, ParameterKind, converter, optional, required,
+};
 use crate::{EvalError, Value, coerce};
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     converter(
         "IsInCIDR",
         &[
-            required("target", Kind::Text),
-            required("networks", Kind::Texts),
+            required("target", ParameterKind::Text),
+            required("networks", ParameterKind::Texts),
         ],
         |inputs| {
             let Some(address) = address(&inputs.text(0)?) else {
@@ -33,7 +35,7 @@ pub(super) const TABLE: &[Function] = &[
         },
     )
     .checked(|arguments, _| {
-        let Some(Argument::List(networks)) = arguments.get(1) else {
+        let Some(CompiledArgument::List(networks)) = arguments.get(1) else {
             return Ok(());
         };
         let mut known = Vec::with_capacity(networks.len());
@@ -43,19 +45,19 @@ pub(super) const TABLE: &[Function] = &[
             }
         }
         if known.len() == networks.len() {
-            arguments[1] = Argument::ready(known);
+            arguments[1] = CompiledArgument::ready(known);
         }
         Ok(())
     }),
     converter(
         "CommunityID",
         &[
-            required("source_ip", Kind::Text),
-            required("source_port", Kind::Int),
-            required("destination_ip", Kind::Text),
-            required("destination_port", Kind::Int),
-            optional("protocol", Kind::Text),
-            optional("seed", Kind::Int),
+            required("source_ip", ParameterKind::Text),
+            required("source_port", ParameterKind::Int),
+            required("destination_ip", ParameterKind::Text),
+            required("destination_port", ParameterKind::Int),
+            optional("protocol", ParameterKind::Text),
+            optional("seed", ParameterKind::Int),
         ],
         community_id,
     ),
@@ -111,7 +113,7 @@ const PROTOCOLS: [(&str, u8); 6] = [
 ];
 
 /// Computes the Community ID of a flow, which is the same in both directions.
-fn community_id(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+fn community_id(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let end = |index: usize, name: &str| {
         let text = inputs.text(index)?;
         let port = inputs.int(index + 1)?;

@@ -1,12 +1,12 @@
 //! Numeric functions and number parsing.
 
-use super::{Function, Inputs, Kind, converter, required};
+use super::{FunctionInputs, OttlFunction, ParameterKind, converter, required};
 use crate::{EvalError, Value};
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     converter(
         "Log",
-        &[required("target", Kind::DoubleLike)],
+        &[required("target", ParameterKind::DoubleLike)],
         |inputs| match inputs.double_like(0)? {
             Some(number) if number > 0.0 => Ok(number.ln().into()),
             Some(number) => Err(EvalError::new(format!(
@@ -17,7 +17,7 @@ pub(super) const TABLE: &[Function] = &[
     ),
     converter(
         "IsValidLuhn",
-        &[required("target", Kind::TextLike)],
+        &[required("target", ParameterKind::TextLike)],
         |inputs| {
             let text = inputs.text_like(0)?;
             let text = text.ok_or_else(|| EvalError::new("invalid input: <nil>"))?;
@@ -26,7 +26,10 @@ pub(super) const TABLE: &[Function] = &[
     ),
     converter(
         "ParseInt",
-        &[required("target", Kind::Text), required("base", Kind::Int)],
+        &[
+            required("target", ParameterKind::Text),
+            required("base", ParameterKind::Int),
+        ],
         parse_int,
     ),
 ];
@@ -55,7 +58,7 @@ fn is_luhn(text: &str) -> Result<bool, EvalError> {
 }
 
 /// Parses an integer in a base up to 36. With base 0, the prefix determines the base.
-fn parse_int(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+fn parse_int(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let text = inputs.text(0)?;
     if text.is_empty() {
         return Err(EvalError::new(

@@ -8,59 +8,69 @@ mod user_agent;
 pub use csv::split as csv_fields;
 use serde_json::Value as Json;
 
-use super::{Function, Inputs, Kind, converter, literal_text, optional, required};
-use crate::value::{Map, MapBuilder};
+use super::{
+    FunctionInputs, OttlFunction, ParameterKind, converter, literal_text, optional, required,
+};
+use crate::value::{MapBuilder, OrderedMap};
 use crate::{EvalError, Value};
 
-const DELIMITERS: [super::Parameter; 2] = [
-    optional("delimiter", Kind::WrittenText),
-    optional("pair_delimiter", Kind::WrittenText),
+const DELIMITERS: [super::FunctionParameter; 2] = [
+    optional("delimiter", ParameterKind::WrittenText),
+    optional("pair_delimiter", ParameterKind::WrittenText),
 ];
 
-pub(super) const TABLE: &[Function] = &[
-    converter("ParseJSON", &[required("target", Kind::Text)], |inputs| {
-        let parsed =
-            serde_json::from_str(&protos::lenient::replace_lone_surrogates(&inputs.text(0)?));
-        match parsed.map_err(|error| EvalError::new(format!("invalid JSON: {error}")))? {
-            json @ (Json::Array(_) | Json::Object(_)) => Ok(from_json(json)),
-            other => {
-                let kind = match other {
-                    Json::Null => "nil",
-                    Json::Bool(_) => "bool",
-                    Json::Number(_) => "float64",
-                    _ => "string",
-                };
-                let message =
-                    format!("could not convert parsed value of type {kind} to JSON object");
-                Err(EvalError::new(message))
+pub(super) const TABLE: &[OttlFunction] = &[
+    converter(
+        "ParseJSON",
+        &[required("target", ParameterKind::Text)],
+        |inputs| {
+            let parsed =
+                serde_json::from_str(&protos::lenient::replace_lone_surrogates(&inputs.text(0)?));
+            match parsed.map_err(|error| EvalError::new(format!("invalid JSON: {error}")))? {
+                json @ (Json::Array(_) | Json::Object(_)) => Ok(from_json(json)),
+                other => {
+                    let kind = match other {
+                        Json::Null => "nil",
+                        Json::Bool(_) => "bool",
+                        Json::Number(_) => "float64",
+                        _ => "string",
+                    };
+                    let message =
+                        format!("could not convert parsed value of type {kind} to JSON object");
+                    Err(EvalError::new(message))
+                }
             }
-        }
-    }),
+        },
+    ),
     converter(
         "ParseCSV",
         &[
-            required("target", Kind::Text),
-            required("header", Kind::Text),
-            optional("delimiter", Kind::WrittenText),
-            optional("header_delimiter", Kind::WrittenText),
-            optional("mode", Kind::WrittenText),
+            required("target", ParameterKind::Text),
+            required("header", ParameterKind::Text),
+            optional("delimiter", ParameterKind::WrittenText),
+            optional("header_delimiter", ParameterKind::WrittenText),
+            optional("mode", ParameterKind::WrittenText),
         ],
         csv::parse,
     )
     .checked(csv::CHECK),
     converter(
         "ParseKeyValue",
-        &[required("target", Kind::Text), DELIMITERS[0], DELIMITERS[1]],
+        &[
+            required("target", ParameterKind::Text),
+            DELIMITERS[0],
+            DELIMITERS[1],
+        ],
         parse_key_value,
     )
     .checked(CHECK_DELIMITERS),
     converter(
         "ToKeyValueString",
         &[
-            required("target", Kind::Map),
+            required("target", ParameterKind::Map),
             DELIMITERS[0],
             DELIMITERS[1],
-            optional("sort_output", Kind::WrittenBool),
+            optional("sort_output", ParameterKind::WrittenBool),
         ],
         to_key_value,
     )
@@ -68,16 +78,16 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "ParseSeverity",
         &[
-            required("target", Kind::Any),
-            required("mapping", Kind::Map),
+            required("target", ParameterKind::Any),
+            required("mapping", ParameterKind::Map),
         ],
         severity::parse,
     )
     .checked(severity::CHECK),
-    converter("URL", &[required("uri", Kind::Text)], url::parse),
+    converter("URL", &[required("uri", ParameterKind::Text)], url::parse),
     converter(
         "UserAgent",
-        &[required("user_agent", Kind::Text)],
+        &[required("user_agent", ParameterKind::Text)],
         user_agent::parse,
     ),
 ];
@@ -92,9 +102,11 @@ fn from_json(json: Json) -> Value<'static> {
         Json::Array(values) => Value::List(values.into_iter().map(from_json).collect()),
         Json::Object(entries) => {
             let entries = entries.into_iter();
-            Map(entries
-                .map(|(key, value)| (key.into(), from_json(value)))
-                .collect())
+            OrderedMap(
+                entries
+                    .map(|(key, value)| (key.into(), from_json(value)))
+                    .collect(),
+            )
             .into()
         }
     }
@@ -113,7 +125,7 @@ const CHECK_DELIMITERS: super::Check = |arguments, _| {
     }
 };
 
-fn parse_key_value(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+fn parse_key_value(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let text = inputs.text(0)?;
     if text.is_empty() {
         return Err(EvalError::new("cannot parse from empty target"));
@@ -174,8 +186,8 @@ pub fn split_pairs(text: &str, delimiter: &str) -> Option<Vec<String>> {
     quote.is_none().then_some(parts)
 }
 
-fn to_key_value(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
-    let Map(mut entries) = inputs.map(0)?;
+fn to_key_value(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
+    let OrderedMap(mut entries) = inputs.map(0)?;
     let (delimiter, pair) = (inputs.text_or(1, "=")?, inputs.text_or(2, " ")?);
     if inputs.bool_or(3, false)? {
         entries.sort_by(|(one, _), (other, _)| one.cmp(other));

@@ -6,23 +6,24 @@ use regex::Regex;
 
 use super::editors::{inputs, target};
 use super::{
-    Argument, Check, Function, Inputs, Kind, Parameter, editor, literal_text, optional, required,
+    Check, CompiledArgument, FunctionInputs, FunctionParameter, OttlFunction, ParameterKind,
+    editor, literal_text, optional, required,
 };
-use crate::context::Context;
+use crate::context::EvalContext;
 use crate::value::MapBuilder;
 use crate::{EvalError, Value};
 
-const TARGET: Parameter = required("target", Kind::Path);
-const REPLACEMENT: Parameter = required("replacement", Kind::Text);
-const FUNCTION: Parameter = optional("function", Kind::Function);
-const FORMAT: Parameter = optional("replacement_format", Kind::Text);
+const TARGET: FunctionParameter = required("target", ParameterKind::Path);
+const REPLACEMENT: FunctionParameter = required("replacement", ParameterKind::Text);
+const FUNCTION: FunctionParameter = optional("function", ParameterKind::Function);
+const FORMAT: FunctionParameter = optional("replacement_format", ParameterKind::Text);
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     editor(
         "replace_pattern",
         &[
             TARGET,
-            required("regex_pattern", Kind::Pattern),
+            required("regex_pattern", ParameterKind::Pattern),
             REPLACEMENT,
             FUNCTION,
             FORMAT,
@@ -33,8 +34,8 @@ pub(super) const TABLE: &[Function] = &[
         "replace_all_patterns",
         &[
             TARGET,
-            required("mode", Kind::WrittenText),
-            required("regex_pattern", Kind::Pattern),
+            required("mode", ParameterKind::WrittenText),
+            required("regex_pattern", ParameterKind::Pattern),
             REPLACEMENT,
             FUNCTION,
             FORMAT,
@@ -46,7 +47,7 @@ pub(super) const TABLE: &[Function] = &[
         "replace_match",
         &[
             TARGET,
-            required("pattern", Kind::Glob),
+            required("pattern", ParameterKind::Glob),
             REPLACEMENT,
             FUNCTION,
             FORMAT,
@@ -67,7 +68,7 @@ pub(super) const TABLE: &[Function] = &[
         "replace_all_matches",
         &[
             TARGET,
-            required("pattern", Kind::Glob),
+            required("pattern", ParameterKind::Glob),
             REPLACEMENT,
             FUNCTION,
             FORMAT,
@@ -75,7 +76,7 @@ pub(super) const TABLE: &[Function] = &[
         |arguments, context| {
             let inputs = inputs(arguments, context);
             let glob = match arguments.get(1) {
-                Some(Argument::Glob(glob)) => Cow::Borrowed(glob),
+                Some(CompiledArgument::Glob(glob)) => Cow::Borrowed(glob),
                 _ => Cow::Owned(inputs.glob(1)?.into_owned()),
             };
             let replacement = whole(inputs)?;
@@ -95,15 +96,19 @@ const IS_MODE: Check = |arguments, _| match literal_text(arguments, 1) {
 };
 
 /// Computes the replacement for a whole value.
-fn whole(inputs: Inputs<'_>) -> Result<String, EvalError> {
+fn whole(inputs: FunctionInputs<'_>) -> Result<String, EvalError> {
     let replacement = inputs.text(2)?;
     finish(inputs, &replacement, 3)
 }
 
 /// Applies the optional converter at argument index `function`, then the optional format that
 /// follows it.
-fn finish(inputs: Inputs<'_>, replacement: &str, function: usize) -> Result<String, EvalError> {
-    let Argument::Function(converter) = inputs.argument(function) else {
+fn finish(
+    inputs: FunctionInputs<'_>,
+    replacement: &str,
+    function: usize,
+) -> Result<String, EvalError> {
+    let CompiledArgument::Function(converter) = inputs.argument(function) else {
         return Ok(replacement.to_owned());
     };
     let converted = converter.convert(replacement, inputs.scope)?;
@@ -126,7 +131,7 @@ fn finish(inputs: Inputs<'_>, replacement: &str, function: usize) -> Result<Stri
 
 /// Replaces all matches in `text`. In the replacement, `$1` and `${name}` refer to capture groups.
 fn replace(
-    inputs: Inputs<'_>,
+    inputs: FunctionInputs<'_>,
     pattern: &Regex,
     text: &str,
     replacement: &str,
@@ -151,7 +156,10 @@ fn replace(
     Ok(out)
 }
 
-fn replace_pattern(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
+fn replace_pattern(
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
+) -> Result<(), EvalError> {
     let inputs = inputs(arguments, context);
     let target = target(arguments)?;
     let Value::Text(text) = target.get(inputs.scope)? else {
@@ -167,8 +175,8 @@ fn replace_pattern(arguments: &[Argument], context: &mut Context<'_>) -> Result<
 }
 
 fn replace_all_patterns(
-    arguments: &[Argument],
-    context: &mut Context<'_>,
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
 ) -> Result<(), EvalError> {
     let target = target(arguments)?;
     let map = target.map(context)?;

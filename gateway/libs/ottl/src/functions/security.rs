@@ -5,10 +5,10 @@ mod clf;
 mod elf;
 mod leef;
 
-use super::{Function, Kind, converter, literal_text, optional, required};
+use super::{OttlFunction, ParameterKind, converter, literal_text, optional, required};
 use crate::EvalError;
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     converter("ParseCEF", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
         cef::parse(&text).map_err(EvalError::new)
@@ -16,8 +16,8 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "ParseCLF",
         &[
-            required("target", Kind::Text),
-            optional("format", Kind::WrittenText),
+            required("target", ParameterKind::Text),
+            optional("format", ParameterKind::WrittenText),
         ],
         |inputs| {
             let text = inputs.text(0)?;

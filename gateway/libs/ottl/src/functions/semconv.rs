@@ -3,40 +3,44 @@
 use std::borrow::Cow;
 
 use super::editors::inputs;
-use super::{Function, Kind, converter, editor, literal_text, optional, required};
+use super::{OttlFunction, ParameterKind, converter, editor, literal_text, optional, required};
 use crate::Value;
-use crate::context::Frame;
+use crate::context::ContextFrame;
 use crate::measure::adjusted_count;
 use crate::record::EncodedRecord;
 
-pub(super) const SPAN: &[Function] = &[converter("IsRootSpan", &[], |inputs| {
-    let parent = inputs.scope.context.frame(Frame::Item).bytes(PARENT);
+pub(super) const SPAN: &[OttlFunction] = &[converter("IsRootSpan", &[], |inputs| {
+    let parent = inputs.scope.context.frame(ContextFrame::Item).bytes(PARENT);
     Ok(parent.iter().all(|byte| *byte == 0).into())
 })];
 
-pub(super) const COUNTS: &[Function] = &[converter("AdjustedCount", &[], |inputs| {
-    let trace_state = inputs.scope.context.frame(Frame::Item).text(TRACE_STATE);
+pub(super) const COUNTS: &[OttlFunction] = &[converter("AdjustedCount", &[], |inputs| {
+    let trace_state = inputs
+        .scope
+        .context
+        .frame(ContextFrame::Item)
+        .text(TRACE_STATE);
     Ok(adjusted_count(trace_state).into())
 })];
 
-pub(super) const EDITORS: &[Function] = &[editor(
+pub(super) const EDITORS: &[OttlFunction] = &[editor(
     "set_semconv_span_name",
     &[
-        required("semconv_version", Kind::WrittenText),
-        optional("original_span_name_attribute", Kind::WrittenText),
+        required("semconv_version", ParameterKind::WrittenText),
+        optional("original_span_name_attribute", ParameterKind::WrittenText),
     ],
     |arguments, context| {
         let kept = match inputs(arguments, context) {
             inputs if inputs.has(1) => Some(inputs.text(1)?.into_owned()),
             _ => None,
         };
-        let span = context.frame(Frame::Item);
+        let span = context.frame(ContextFrame::Item);
         let old = span.text(NAME).to_owned();
         let Some(name) = derive(span).filter(|name| *name != old) else {
             return Ok(());
         };
         let old = Value::from(old).encoded()?;
-        let span = context.frame_mut(Frame::Item);
+        let span = context.frame_mut(ContextFrame::Item);
         span.set_text(NAME, &name);
         if let Some(kept) = kept {
             span.set_attribute(ATTRIBUTES, &kept, &old);

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use protos::write;
 
 use crate::Value;
-use crate::compile::Target;
-use crate::context::{Client, Context, Frame, Level};
-use crate::eval::Scope;
-use crate::functions::Functions;
-use crate::path::{Names, hex};
-use crate::value::{Map, write_attribute};
+use crate::compile::CompileTarget;
+use crate::context::{ClientInfo, ContextFrame, ContextLevel, EvalContext};
+use crate::eval::EvalScope;
+use crate::functions::FunctionRegistry;
+use crate::path::{PathSyntax, hex};
+use crate::value::{OrderedMap, write_attribute};
 
 fn compile(pattern: &str) -> Result<regex::Regex, crate::RegexError> {
     let why = |error: regex::Error| {
@@ -25,15 +25,15 @@ fn compile(pattern: &str) -> Result<regex::Regex, crate::RegexError> {
     regex::Regex::new(pattern).map_err(|error| crate::RegexError::new(why(error)))
 }
 
-const TARGET: Target = Target {
-    level: Level::Log,
-    names: Names::Short,
-    functions: Functions::Transform,
+const TARGET: CompileTarget = CompileTarget {
+    level: ContextLevel::Log,
+    names: PathSyntax::Short,
+    functions: FunctionRegistry::Transform,
     compile,
 };
 
 fn map<'v, const N: usize>(entries: [(&'v str, Value<'v>); N]) -> Value<'v> {
-    Map::from_iter(entries).into()
+    OrderedMap::from_iter(entries).into()
 }
 
 /// A log record with an attribute of each type.
@@ -74,19 +74,23 @@ pub(crate) fn record() -> Vec<u8> {
     record
 }
 
-fn context<'a>(client: &'a Client, record: &'a [u8]) -> Context<'a> {
-    let mut context = Context::new(client);
-    context.frame_mut(Frame::Item).reset(Cow::Borrowed(record));
+fn context<'a>(client: &'a ClientInfo, record: &'a [u8]) -> EvalContext<'a> {
+    let mut context = EvalContext::new(client);
+    context
+        .frame_mut(ContextFrame::Item)
+        .reset(Cow::Borrowed(record));
     let mut resource = Vec::new();
     let name = Value::from("shop").encoded().unwrap();
     write_attribute(&mut resource, 1, "service.name", &name);
-    context.frame_mut(Frame::Resource).reset(resource.into());
-    context.frame_mut(Frame::Scope).set_text(1, "driver");
+    context
+        .frame_mut(ContextFrame::Resource)
+        .reset(resource.into());
+    context.frame_mut(ContextFrame::Scope).set_text(1, "driver");
     context
 }
 
 /// Formats a value so that its type is visible.
-fn show(value: &Value<'_>) -> String {
+fn render(value: &Value<'_>) -> String {
     let quote = |text: &str| {
         let text = text.replace('\\', "\\\\").replace('"', "\\\"");
         let text = text.replace('\n', "\\n").replace('\u{1}', "\\x01");
@@ -100,13 +104,13 @@ fn show(value: &Value<'_>) -> String {
         Value::Text(text) => quote(text),
         Value::Bytes(bytes) => format!("0x{}", hex(bytes)),
         Value::List(values) => {
-            let values: Vec<String> = values.iter().map(show).collect();
+            let values: Vec<String> = values.iter().map(render).collect();
             format!("[{}]", values.join(","))
         }
-        Value::Map(Map(entries)) => {
+        Value::Map(OrderedMap(entries)) => {
             let mut entries: Vec<String> = entries
                 .iter()
-                .map(|(key, value)| format!("{}:{}", quote(key), show(value)))
+                .map(|(key, value)| format!("{}:{}", quote(key), render(value)))
                 .collect();
             entries.sort();
             format!("{{{}}}", entries.join(","))
@@ -119,13 +123,13 @@ fn show(value: &Value<'_>) -> String {
 }
 
 fn evaluated(text: &str) -> String {
-    let client = Client::default();
+    let client = ClientInfo::default();
     let record = record();
     let context = context(&client, &record);
     match TARGET.value(text) {
         Err(error) => format!("PARSE {}", error.message),
-        Ok(value) => match value.get(Scope::of(&context)) {
-            Ok(value) => show(&value),
+        Ok(value) => match value.get(EvalScope::of(&context)) {
+            Ok(value) => render(&value),
             Err(error) => format!("ERROR {error}"),
         },
     }
@@ -133,7 +137,7 @@ fn evaluated(text: &str) -> String {
 
 /// Runs a statement and lists the fields that it changed.
 fn applied(text: &str) -> String {
-    let client = Client::default();
+    let client = ClientInfo::default();
     let record = record();
     let mut context = context(&client, &record);
     let statement = match TARGET.statement(text) {
@@ -163,7 +167,7 @@ fn applied(text: &str) -> String {
 }
 
 /// The fields that a statement can change, by name.
-fn fields(context: &Context<'_>) -> BTreeMap<String, String> {
+fn fields(context: &EvalContext<'_>) -> BTreeMap<String, String> {
     let mut fields = BTreeMap::new();
     for path in [
         "attributes",
@@ -173,17 +177,22 @@ fn fields(context: &Context<'_>) -> BTreeMap<String, String> {
         "resource.attributes",
         "time_unix_nano",
     ] {
-        match TARGET.value(path).unwrap().get(Scope::of(context)).unwrap() {
-            Value::Map(Map(entries)) if path.ends_with("attributes") => {
+        match TARGET
+            .value(path)
+            .unwrap()
+            .get(EvalScope::of(context))
+            .unwrap()
+        {
+            Value::Map(OrderedMap(entries)) if path.ends_with("attributes") => {
                 let prefix = path.strip_suffix("attributes").unwrap_or_default();
                 fields.extend(
                     entries
                         .iter()
-                        .map(|(key, value)| (format!("{prefix}{key:?}"), show(value))),
+                        .map(|(key, value)| (format!("{prefix}{key:?}"), render(value))),
                 );
             }
             value => {
-                fields.insert(path.to_owned(), show(&value));
+                fields.insert(path.to_owned(), render(&value));
             }
         }
     }
@@ -191,12 +200,12 @@ fn fields(context: &Context<'_>) -> BTreeMap<String, String> {
 }
 
 fn met(text: &str) -> String {
-    let client = Client::default();
+    let client = ClientInfo::default();
     let record = record();
     let context = context(&client, &record);
     match TARGET.condition(text) {
         Err(error) => format!("PARSE {}", error.message),
-        Ok(condition) => match condition.is_true(Scope::of(&context)) {
+        Ok(condition) => match condition.is_true(EvalScope::of(&context)) {
             Ok(value) => value.to_string(),
             Err(error) => format!("ERROR {error}"),
         },

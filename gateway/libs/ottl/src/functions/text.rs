@@ -2,24 +2,24 @@
 
 use std::borrow::Cow;
 
-use super::{Function, Inputs, Kind, converter, optional, required};
-use crate::value::Map;
+use super::{FunctionInputs, OttlFunction, ParameterKind, converter, optional, required};
+use crate::value::OrderedMap;
 use crate::{EvalError, Value};
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     converter(
         "Concat",
         &[
-            required("vals", Kind::TextLikes),
-            required("delimiter", Kind::Text),
+            required("vals", ParameterKind::TextLikes),
+            required("delimiter", ParameterKind::Text),
         ],
         concat,
     ),
     converter(
         "ConvertCase",
         &[
-            required("target", Kind::Text),
-            required("to_case", Kind::WrittenText),
+            required("target", ParameterKind::Text),
+            required("to_case", ParameterKind::WrittenText),
         ],
         |inputs| {
             let text = inputs.text(0)?;
@@ -53,24 +53,24 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "HasPrefix",
         &[
-            required("target", Kind::Text),
-            required("prefix", Kind::Text),
+            required("target", ParameterKind::Text),
+            required("prefix", ParameterKind::Text),
         ],
         |inputs| Ok(inputs.text(0)?.starts_with(&*inputs.text(1)?).into()),
     ),
     converter(
         "HasSuffix",
         &[
-            required("target", Kind::Text),
-            required("suffix", Kind::Text),
+            required("target", ParameterKind::Text),
+            required("suffix", ParameterKind::Text),
         ],
         |inputs| Ok(inputs.text(0)?.ends_with(&*inputs.text(1)?).into()),
     ),
     converter(
         "IsMatch",
         &[
-            required("target", Kind::TextLike),
-            required("pattern", Kind::Pattern),
+            required("target", ParameterKind::TextLike),
+            required("pattern", ParameterKind::Pattern),
         ],
         |inputs| {
             let pattern = inputs.pattern(1)?;
@@ -81,13 +81,13 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "ExtractPatterns",
         &[
-            required("target", Kind::Text),
-            required("pattern", Kind::Pattern),
+            required("target", ParameterKind::Text),
+            required("pattern", ParameterKind::Pattern),
         ],
         extract_patterns,
     )
     .checked(|arguments, _| match arguments.get(1) {
-        Some(super::Argument::Pattern(pattern))
+        Some(super::CompiledArgument::Pattern(pattern))
             if pattern.capture_names().flatten().count() == 0 =>
         {
             Err(NO_GROUP.to_owned())
@@ -97,26 +97,26 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "Split",
         &[
-            required("target", Kind::Text),
-            required("delimiter", Kind::Text),
+            required("target", ParameterKind::Text),
+            required("delimiter", ParameterKind::Text),
         ],
         split,
     ),
     converter(
         "Substring",
         &[
-            required("target", Kind::Text),
-            required("start", Kind::Int),
-            required("length", Kind::Int),
-            optional("utf8_safe", Kind::WrittenBool),
+            required("target", ParameterKind::Text),
+            required("start", ParameterKind::Int),
+            required("length", ParameterKind::Int),
+            optional("utf8_safe", ParameterKind::WrittenBool),
         ],
         substring,
     ),
     converter(
         "Trim",
         &[
-            required("target", Kind::Text),
-            optional("replacement", Kind::WrittenText),
+            required("target", ParameterKind::Text),
+            optional("replacement", ParameterKind::WrittenText),
         ],
         |inputs| {
             let cut = inputs.text_or(1, " ")?;
@@ -132,8 +132,8 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "TrimPrefix",
         &[
-            required("target", Kind::Text),
-            required("prefix", Kind::Text),
+            required("target", ParameterKind::Text),
+            required("prefix", ParameterKind::Text),
         ],
         |inputs| {
             let (text, prefix) = (inputs.text(0)?, inputs.text(1)?);
@@ -144,8 +144,8 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "TrimSuffix",
         &[
-            required("target", Kind::Text),
-            required("suffix", Kind::Text),
+            required("target", ParameterKind::Text),
+            required("suffix", ParameterKind::Text),
         ],
         |inputs| {
             let (text, suffix) = (inputs.text(0)?, inputs.text(1)?);
@@ -155,12 +155,12 @@ pub(super) const TABLE: &[Function] = &[
     ),
 ];
 
-pub(super) const TARGET: &[super::Parameter] = &[required("target", Kind::Text)];
+pub(super) const TARGET: &[super::FunctionParameter] = &[required("target", ParameterKind::Text)];
 
 pub(super) const NO_GROUP: &str =
     "at least 1 named capture group must be supplied in the given regex";
 
-fn concat(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+fn concat(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let between = inputs.text(1)?;
     let mut joined = String::new();
     for (index, part) in inputs.parts(0).iter().enumerate() {
@@ -173,13 +173,13 @@ fn concat(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     Ok(joined.into())
 }
 
-fn extract_patterns(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+fn extract_patterns(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let pattern = inputs.pattern(1)?;
     if pattern.capture_names().flatten().count() == 0 {
         return Err(EvalError::new(NO_GROUP));
     }
     let text = inputs.text(0)?;
-    let mut found = Map::default();
+    let mut found = OrderedMap::default();
     if let Some(groups) = pattern.captures(&text) {
         for name in pattern.capture_names().flatten() {
             let group = groups.name(name).map_or("", |group| group.as_str());
@@ -190,7 +190,7 @@ fn extract_patterns(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     Ok(found.into())
 }
 
-fn split(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+fn split(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let (text, between) = (inputs.text(0)?, inputs.text(1)?);
     let owned = |part: &str| Value::from(part.to_owned());
     Ok(Value::List(match &*between {
@@ -203,7 +203,7 @@ fn split(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     }))
 }
 
-fn substring(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+fn substring(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let (start, length) = (inputs.int(1)?, inputs.int(2)?);
     if start < 0 {
         return Err(EvalError::new(format!(

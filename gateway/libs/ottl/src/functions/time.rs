@@ -2,16 +2,19 @@
 
 use jiff::tz::TimeZone;
 
-use super::{Argument, Function, Inputs, Kind, converter, literal_text, optional, required};
+use super::{
+    CompiledArgument, FunctionInputs, OttlFunction, ParameterKind, converter, literal_text,
+    optional, required,
+};
 use crate::clock;
-use crate::strftime::{self, Format, Locale};
+use crate::strftime::{self, Locale, TimeFormat};
 use crate::value::Time;
 use crate::{EvalError, Value};
 
-const TIME: &[super::Parameter] = &[required("time", Kind::Time)];
-const DURATION: &[super::Parameter] = &[required("duration", Kind::Duration)];
+const TIME: &[super::FunctionParameter] = &[required("time", ParameterKind::Time)];
+const DURATION: &[super::FunctionParameter] = &[required("duration", ParameterKind::Duration)];
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     converter("Now", &[], |_| {
         Ok(Value::Time(Time {
             at: clock::now(),
@@ -21,17 +24,17 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "Time",
         &[
-            required("time", Kind::Text),
-            required("format", Kind::WrittenText),
-            optional("location", Kind::WrittenText),
-            optional("locale", Kind::WrittenText),
+            required("time", ParameterKind::Text),
+            required("format", ParameterKind::WrittenText),
+            optional("location", ParameterKind::WrittenText),
+            optional("locale", ParameterKind::WrittenText),
         ],
         |inputs| {
             let text = inputs.text(0)?;
             if text.is_empty() {
                 return Err(EvalError::new("time cannot be nil"));
             }
-            let Reading {
+            let TimeParseOptions {
                 format,
                 zone,
                 locale,
@@ -41,46 +44,50 @@ pub(super) const TABLE: &[Function] = &[
         },
     )
     .checked(|arguments, _| {
-        let reading = Reading::new(arguments)?;
-        arguments[1] = Argument::ready(reading);
+        let reading = TimeParseOptions::new(arguments)?;
+        arguments[1] = CompiledArgument::ready(reading);
         Ok(())
     }),
     converter(
         "FormatTime",
         &[
-            required("time", Kind::Time),
-            required("format", Kind::WrittenText),
+            required("time", ParameterKind::Time),
+            required("format", ParameterKind::WrittenText),
         ],
         |inputs| {
-            let format: &Format = inputs.ready(1)?;
+            let format: &TimeFormat = inputs.ready(1)?;
             Ok(format.write(&inputs.time(0)?).into())
         },
     )
     .checked(|arguments, _| {
-        arguments[1] = Argument::ready(format(arguments)?);
+        arguments[1] = CompiledArgument::ready(format(arguments)?);
         Ok(())
     }),
-    converter("Duration", &[required("duration", Kind::Text)], |inputs| {
-        if let Ok(duration) = inputs.ready(0) {
-            return Ok(Value::Duration(*duration));
-        }
-        let text = inputs.text(0)?;
-        let duration = parse_duration(&text);
-        let wrong = || EvalError::new(format!("time: invalid duration {text:?}"));
-        duration.map(Value::Duration).ok_or_else(wrong)
-    })
+    converter(
+        "Duration",
+        &[required("duration", ParameterKind::Text)],
+        |inputs| {
+            if let Ok(duration) = inputs.ready(0) {
+                return Ok(Value::Duration(*duration));
+            }
+            let text = inputs.text(0)?;
+            let duration = parse_duration(&text);
+            let wrong = || EvalError::new(format!("time: invalid duration {text:?}"));
+            duration.map(Value::Duration).ok_or_else(wrong)
+        },
+    )
     .checked(|arguments, _| {
         // As in the Collector, an invalid literal fails at run time.
         if let Some(duration) = literal_text(arguments, 0).and_then(parse_duration) {
-            arguments[0] = Argument::ready(duration);
+            arguments[0] = CompiledArgument::ready(duration);
         }
         Ok(())
     }),
     converter(
         "Unix",
         &[
-            required("seconds", Kind::Int),
-            optional("nanoseconds", Kind::Int),
+            required("seconds", ParameterKind::Int),
+            optional("nanoseconds", ParameterKind::Int),
         ],
         |inputs| {
             let seconds = i128::from(inputs.int(0)?) * 1_000_000_000;
@@ -93,8 +100,8 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "TruncateTime",
         &[
-            required("time", Kind::Time),
-            required("duration", Kind::Duration),
+            required("time", ParameterKind::Time),
+            required("duration", ParameterKind::Duration),
         ],
         truncate,
     ),
@@ -167,22 +174,22 @@ fn in_units(nanoseconds: i64, unit: i64) -> f64 {
 }
 
 /// Compiles the format argument of `Time` and `FormatTime`.
-fn format(arguments: &[Argument]) -> Result<Format, String> {
+fn format(arguments: &[CompiledArgument]) -> Result<TimeFormat, String> {
     match literal_text(arguments, 1) {
         None | Some("") => Err("format cannot be nil".to_owned()),
-        Some(format) => Format::new(format).map_err(|error| error.to_string()),
+        Some(format) => TimeFormat::new(format).map_err(|error| error.to_string()),
     }
 }
 
 /// The precompiled arguments of `Time`.
-struct Reading {
-    format: Format,
+struct TimeParseOptions {
+    format: TimeFormat,
     zone: TimeZone,
     locale: Option<Locale>,
 }
 
-impl Reading {
-    fn new(arguments: &[Argument]) -> Result<Self, String> {
+impl TimeParseOptions {
+    fn new(arguments: &[CompiledArgument]) -> Result<Self, String> {
         let layout = literal_text(arguments, 1).unwrap_or_default();
         Ok(Self {
             format: format(arguments)?,
@@ -212,7 +219,7 @@ fn location(name: &str, format: &str) -> Result<TimeZone, String> {
 }
 
 /// As in Go, truncation is relative to the start of year 1, so weeks start on Monday.
-fn truncate(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+fn truncate(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     /// Nanoseconds from year 1 to the Unix epoch.
     const BEFORE: i128 = 62_135_596_800 * 1_000_000_000;
     let (time, step) = (inputs.time(0)?, inputs.duration(1)?);

@@ -5,15 +5,16 @@ mod maps;
 mod xpath;
 
 use super::{
-    Argument, Function, Inputs, Kind, Parameter, converter, literal_text, optional, required,
+    CompiledArgument, FunctionInputs, FunctionParameter, OttlFunction, ParameterKind, converter,
+    literal_text, optional, required,
 };
 use crate::EvalError;
 use document::{NodeKind as Node, ROOT, XmlDocument};
 use xpath::{XPath, XPathMatch};
 
-const TARGET: Parameter = required("target", Kind::Text);
+const TARGET: FunctionParameter = required("target", ParameterKind::Text);
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     converter("ParseXML", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
         maps::whole(&text).map_err(EvalError::new)
@@ -23,7 +24,7 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "GetXML",
-        &[TARGET, required("xpath", Kind::WrittenText)],
+        &[TARGET, required("xpath", ParameterKind::WrittenText)],
         |inputs| {
             if inputs.text(0)?.is_empty() {
                 return Ok("".into());
@@ -46,7 +47,7 @@ pub(super) const TABLE: &[Function] = &[
     .checked(|arguments, _| read_path(arguments, "")),
     converter(
         "RemoveXML",
-        &[TARGET, required("xpath", Kind::WrittenText)],
+        &[TARGET, required("xpath", ParameterKind::WrittenText)],
         |inputs| {
             if inputs.text(0)?.is_empty() {
                 return Ok("".into());
@@ -69,8 +70,8 @@ pub(super) const TABLE: &[Function] = &[
         "InsertXML",
         &[
             TARGET,
-            required("xpath", Kind::WrittenText),
-            required("sub_document", Kind::Text),
+            required("xpath", ParameterKind::WrittenText),
+            required("sub_document", ParameterKind::Text),
         ],
         |inputs| {
             if inputs.text(0)?.is_empty() {
@@ -93,7 +94,7 @@ pub(super) const TABLE: &[Function] = &[
     .checked(|arguments, _| read_path(arguments, "")),
     converter(
         "ConvertAttributesToElementsXML",
-        &[TARGET, optional("xpath", Kind::WrittenText)],
+        &[TARGET, optional("xpath", ParameterKind::WrittenText)],
         |inputs| {
             let mut document = document(inputs)?;
             for found in inputs.ready::<XPath>(1)?.find(&document) {
@@ -112,8 +113,8 @@ pub(super) const TABLE: &[Function] = &[
         "ConvertTextToElementsXML",
         &[
             TARGET,
-            optional("xpath", Kind::WrittenText),
-            optional("element_name", Kind::WrittenText),
+            optional("xpath", ParameterKind::WrittenText),
+            optional("element_name", ParameterKind::WrittenText),
         ],
         |inputs| {
             let mut document = document(inputs)?;
@@ -131,13 +132,13 @@ pub(super) const TABLE: &[Function] = &[
 ];
 
 /// Compiles the XPath argument, or `default` if it is absent.
-fn read_path(arguments: &mut [Argument], default: &str) -> Result<(), String> {
+fn read_path(arguments: &mut [CompiledArgument], default: &str) -> Result<(), String> {
     let given = literal_text(arguments, 1).filter(|path| !path.is_empty());
-    arguments[1] = Argument::ready(XPath::new(given.unwrap_or(default))?);
+    arguments[1] = CompiledArgument::ready(XPath::new(given.unwrap_or(default))?);
     Ok(())
 }
 
-fn document(inputs: Inputs<'_>) -> Result<XmlDocument, EvalError> {
+fn document(inputs: FunctionInputs<'_>) -> Result<XmlDocument, EvalError> {
     let document = XmlDocument::new(&inputs.text(0)?);
     document.map_err(|error| EvalError::new(format!("parse xml: {error}")))
 }

@@ -7,13 +7,13 @@ fn expressions() -> BoxedStrategy<Expression> {
     let name = || "[a-z][a-z0-9_]{0,6}".prop_filter("no keyword", |name| !is_keyword(name));
     let text = || "[a-zé\"\\\\\n\t\u{1}]{0,6}";
     let leaf = prop_oneof![
-        Just(Node::Nil),
-        any::<bool>().prop_map(Node::Bool),
-        (0..i64::MAX).prop_map(Node::Int),
-        prop_oneof![0.0..1e9, Just(1e300), Just(1.5e-9)].prop_map(Node::Double),
-        text().prop_map(Node::Text),
-        prop::collection::vec(any::<u8>(), 1..4).prop_map(Node::Bytes),
-        "[A-Z][A-Z0-9_]{0,6}".prop_map(Node::Name),
+        Just(SyntaxNode::Nil),
+        any::<bool>().prop_map(SyntaxNode::Bool),
+        (0..i64::MAX).prop_map(SyntaxNode::Int),
+        prop_oneof![0.0..1e9, Just(1e300), Just(1.5e-9)].prop_map(SyntaxNode::Double),
+        text().prop_map(SyntaxNode::Text),
+        prop::collection::vec(any::<u8>(), 1..4).prop_map(SyntaxNode::Bytes),
+        "[A-Z][A-Z0-9_]{0,6}".prop_map(SyntaxNode::Name),
     ];
     let leaf = leaf.prop_map(|node| Expression { at: 0, node }).boxed();
     let tree = leaf.prop_recursive(4, 32, 4, move |inner| {
@@ -45,25 +45,27 @@ fn expressions() -> BoxedStrategy<Expression> {
             ComparisonOperator::GreaterOrEqual,
         ];
         prop_oneof![
-            prop::collection::vec(segment, 1..4).prop_map(Node::Path),
-            call.prop_map(|(name, arguments, keys)| Node::Call(CallExpression {
+            prop::collection::vec(segment, 1..4).prop_map(SyntaxNode::Path),
+            call.prop_map(|(name, arguments, keys)| SyntaxNode::Call(CallExpression {
                 name,
                 arguments,
                 keys
             })),
-            some(0..4).prop_map(Node::List),
-            prop::collection::vec((text(), inner.clone()), 0..3).prop_map(Node::Map),
+            some(0..4).prop_map(SyntaxNode::List),
+            prop::collection::vec((text(), inner.clone()), 0..3).prop_map(SyntaxNode::Map),
             (prop::collection::vec(name(), 0..3), inner.clone())
-                .prop_map(|(names, body)| Node::Lambda(names, Box::new(body))),
+                .prop_map(|(names, body)| SyntaxNode::Lambda(names, Box::new(body))),
             (any::<bool>(), inner.clone())
-                .prop_map(|(is_minus, value)| Node::Signed(is_minus, Box::new(value))),
+                .prop_map(|(is_minus, value)| SyntaxNode::Signed(is_minus, Box::new(value))),
             (prop::sample::select(operators.to_vec()), pair())
-                .prop_map(|(operator, (left, right))| Node::Math(operator, left, right)),
+                .prop_map(|(operator, (left, right))| SyntaxNode::Math(operator, left, right)),
             (prop::sample::select(comparisons.to_vec()), pair())
-                .prop_map(|(how, (left, right))| Node::Compare(how, left, right)),
-            inner.clone().prop_map(|value| Node::Not(Box::new(value))),
-            some(2..4).prop_map(Node::All),
-            some(2..4).prop_map(Node::Any),
+                .prop_map(|(how, (left, right))| SyntaxNode::Compare(how, left, right)),
+            inner
+                .clone()
+                .prop_map(|value| SyntaxNode::Not(Box::new(value))),
+            some(2..4).prop_map(SyntaxNode::All),
+            some(2..4).prop_map(SyntaxNode::Any),
         ]
         .prop_map(|node| Expression { at: 0, node })
     });

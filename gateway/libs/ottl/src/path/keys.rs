@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use super::Key;
-use crate::eval::Scope;
-use crate::value::Map;
+use super::PathKey;
+use crate::eval::EvalScope;
+use crate::value::OrderedMap;
 use crate::{EvalError, Value};
 
 /// An evaluated key.
@@ -17,8 +17,11 @@ pub(crate) enum EvaluatedKey<'v> {
 /// Maximum length of a list that is created by assigning to an index.
 const LIST_FILLED_MAX: i64 = 10_000;
 
-impl Key {
-    pub(crate) fn selection<'v>(&'v self, scope: Scope<'v>) -> Result<EvaluatedKey<'v>, EvalError> {
+impl PathKey {
+    pub(crate) fn selection<'v>(
+        &'v self,
+        scope: EvalScope<'v>,
+    ) -> Result<EvaluatedKey<'v>, EvalError> {
         Ok(match self {
             Self::Text(text) => EvaluatedKey::Text(text.into()),
             Self::Index(index) => EvaluatedKey::Index(*index),
@@ -36,7 +39,7 @@ impl Key {
     }
 
     /// Evaluates the key as a map key.
-    pub(crate) fn name<'v>(&'v self, scope: Scope<'v>) -> Result<Cow<'v, str>, EvalError> {
+    pub(crate) fn name<'v>(&'v self, scope: EvalScope<'v>) -> Result<Cow<'v, str>, EvalError> {
         match self.selection(scope)? {
             EvaluatedKey::Text(text) => Ok(text),
             EvaluatedKey::Index(index) => Err(EvalError::new(format!(
@@ -69,13 +72,13 @@ fn index_of(index: i64, length: usize) -> Result<usize, EvalError> {
 /// Indexes a value. A missing map key yields nil, or an error if `is_strict`.
 pub(crate) fn pick<'v>(
     mut value: Value<'v>,
-    keys: &'v [Key],
-    scope: Scope<'v>,
+    keys: &'v [PathKey],
+    scope: EvalScope<'v>,
     is_strict: bool,
 ) -> Result<Value<'v>, EvalError> {
     for key in keys {
         value = match (value, key.selection(scope)?) {
-            (Value::Map(Map(entries)), EvaluatedKey::Text(key)) => {
+            (Value::Map(OrderedMap(entries)), EvaluatedKey::Text(key)) => {
                 let mut entries = entries.into_iter();
                 match entries.find(|(found, _)| *found == key) {
                     Some((_, value)) => value,
@@ -114,7 +117,7 @@ pub(crate) fn put(
     for key in keys {
         if matches!(value, Value::Nil) {
             *value = match key {
-                EvaluatedKey::Text(_) => Value::Map(Map::default()),
+                EvaluatedKey::Text(_) => Value::Map(OrderedMap::default()),
                 EvaluatedKey::Index(index) if (0..LIST_FILLED_MAX).contains(index) => {
                     Value::List(vec![Value::Nil; *index as usize + 1])
                 }

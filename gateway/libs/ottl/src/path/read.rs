@@ -4,12 +4,14 @@ use std::borrow::Cow;
 
 use protos::{AttributeValue, MetricKind, Value as Wire};
 
-use super::{FieldRef, FieldType, Path, PointField, keys::pick, keys::value_type, tracestate};
+use super::{
+    FieldRef, FieldType, PointField, ResolvedPath, keys::pick, keys::value_type, tracestate,
+};
 use crate::EvalError;
-use crate::context::Context;
-use crate::eval::Scope;
+use crate::context::EvalContext;
+use crate::eval::EvalScope;
 use crate::record::EncodedRecord;
-use crate::value::{IdKind, Map, Time, Value};
+use crate::value::{IdKind, OrderedMap, Time, Value};
 
 /// Span kinds by number, as `kind.string` and `kind.deprecated_string` spell them.
 pub(super) const KINDS: [(&str, &str); 6] = [
@@ -21,9 +23,9 @@ pub(super) const KINDS: [(&str, &str); 6] = [
     ("Consumer", "SPAN_KIND_CONSUMER"),
 ];
 
-impl Path {
+impl ResolvedPath {
     /// Reads the current value.
-    pub(crate) fn get<'v>(&'v self, scope: Scope<'v>) -> Result<Value<'v>, EvalError> {
+    pub(crate) fn get<'v>(&'v self, scope: EvalScope<'v>) -> Result<Value<'v>, EvalError> {
         let context = scope.context;
         let record = context.frame(self.place.frame);
         let Some((first, rest)) = self.keys.split_first() else {
@@ -60,7 +62,7 @@ impl Path {
 }
 
 impl FieldRef {
-    fn read<'v>(&self, context: &'v Context<'v>) -> Result<Value<'v>, EvalError> {
+    fn read<'v>(&self, context: &'v EvalContext<'v>) -> Result<Value<'v>, EvalError> {
         let record = context.frame(self.frame);
         let number = self.number;
         Ok(match self.form {
@@ -132,11 +134,11 @@ impl FieldRef {
                     let values = values.iter().map(|value| Value::from(&**value));
                     (&**name, Value::List(values.collect()))
                 });
-                Map::from_iter(headers).into()
+                OrderedMap::from_iter(headers).into()
             }
             FieldType::ClientAuth => {
                 let known = context.client.auth.iter();
-                Map::from_iter(known.map(|(name, value)| (&**name, &**value))).into()
+                OrderedMap::from_iter(known.map(|(name, value)| (&**name, &**value))).into()
             }
         })
     }
@@ -163,7 +165,7 @@ fn kind(number: u64) -> Option<&'static (&'static str, &'static str)> {
 fn attributes<'v>(record: &'v EncodedRecord<'_>, number: u32) -> Value<'v> {
     let entries = record.attributes(number);
     let entries = entries.map(|(key, value)| (Cow::Borrowed(key), Value::decode(value)));
-    Value::Map(Map(entries.collect()))
+    Value::Map(OrderedMap(entries.collect()))
 }
 
 fn messages<'v>(record: &'v EncodedRecord<'_>, name: &'static str, number: u32) -> Value<'v> {

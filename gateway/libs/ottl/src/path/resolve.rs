@@ -2,13 +2,13 @@
 
 use super::{FieldRef, FieldType, table};
 use crate::CompileError;
-use crate::context::Level;
+use crate::context::ContextLevel;
 use crate::error::nearest;
 use crate::tree::PathSegment;
 
 /// Whether paths need a context prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Names {
+pub(crate) enum PathSyntax {
     /// The prefix is required, because the context is inferred from it.
     Full,
     /// The prefix is optional.
@@ -20,8 +20,8 @@ const OLD_SCOPE: &str = "instrumentation_scope";
 const CLIENT: &str = "otelcol";
 
 /// The contexts that paths in `level` can refer to, starting with `level` itself.
-pub(crate) const fn reach(level: Level) -> &'static [Level] {
-    use Level::{DataPoint, Exemplar, Log, Metric, Resource, Scope, Span, SpanEvent};
+pub(crate) const fn reach(level: ContextLevel) -> &'static [ContextLevel] {
+    use ContextLevel::{DataPoint, Exemplar, Log, Metric, Resource, Scope, Span, SpanEvent};
     match level {
         Resource => &[Resource],
         Scope => &[Scope, Resource],
@@ -35,17 +35,19 @@ pub(crate) const fn reach(level: Level) -> &'static [Level] {
 }
 
 /// Looks up a context by name.
-pub(crate) fn level_of(name: &str) -> Option<Level> {
+pub(crate) fn level_of(name: &str) -> Option<ContextLevel> {
     match name {
-        OLD_SCOPE => Some(Level::Scope),
-        _ => Level::ALL.into_iter().find(|level| level.name() == name),
+        OLD_SCOPE => Some(ContextLevel::Scope),
+        _ => ContextLevel::ALL
+            .into_iter()
+            .find(|level| level.name() == name),
     }
 }
 
 /// Resolves a path in the context `level`. `at` is its offset, for errors.
 pub(crate) fn resolve(
-    level: Level,
-    names: Names,
+    level: ContextLevel,
+    names: PathSyntax,
     at: usize,
     segments: &[PathSegment],
 ) -> Result<FieldRef, CompileError> {
@@ -57,7 +59,7 @@ pub(crate) fn resolve(
     let has_context = segments.len() > 1 && first.keys.is_empty();
     let named = level_of(&first.name).filter(|_| has_context);
     let is_client = has_context && first.name == CLIENT;
-    if named.is_none() && !is_client && names == Names::Full {
+    if named.is_none() && !is_client && names == PathSyntax::Full {
         let examples = reach(level)
             .iter()
             .map(|level| format!("{}.{}", level.name(), whole()));

@@ -6,23 +6,23 @@ use protos::{MetricKind, write};
 
 use super::keys::{EvaluatedKey, put, value_type};
 use super::read::{KINDS, point_field, points_name};
-use super::{FieldRef, FieldType, Key, Path, PointField, table, tracestate};
+use super::{FieldRef, FieldType, PathKey, PointField, ResolvedPath, table, tracestate};
 use crate::EvalError;
 use crate::coerce::{double, int};
-use crate::context::Context;
-use crate::eval::Scope;
+use crate::context::EvalContext;
+use crate::eval::EvalScope;
 use crate::lexer::unhex;
 use crate::record::{EncodedAttribute, EncodedRecord};
-use crate::value::{IdKind, Map, Value};
+use crate::value::{IdKind, OrderedMap, Value};
 
-impl Path {
+impl ResolvedPath {
     /// Sets the value.
     ///
     /// # Errors
     /// Fails if the value has the wrong type or the path is read-only.
     pub(crate) fn set(
         &self,
-        context: &mut Context<'_>,
+        context: &mut EvalContext<'_>,
         value: &Value<'_>,
     ) -> Result<(), EvalError> {
         let place = &self.place;
@@ -31,7 +31,7 @@ impl Path {
         };
         let mut encoded = std::mem::take(&mut context.memory);
         encoded.clear();
-        let scope = Scope::of(context);
+        let scope = EvalScope::of(context);
         let number = match place.form {
             FieldType::Attributes => Some(place.number),
             FieldType::Point(_) => {
@@ -42,7 +42,7 @@ impl Path {
         };
         if let Some(number) = number {
             let name = match first {
-                Key::Text(name) => Cow::Borrowed(&**name),
+                PathKey::Text(name) => Cow::Borrowed(&**name),
                 other => Cow::Owned(other.name(scope)?.into_owned()),
             };
             if rest.is_empty() {
@@ -91,10 +91,10 @@ impl Path {
     }
 }
 
-impl Path {
+impl ResolvedPath {
     /// Copies the value of `from` without decoding it. Returns false, and does nothing, unless both
     /// paths are attributes or bodies and `from` has a value.
-    pub(crate) fn copy(&self, from: &Self, context: &mut Context<'_>) -> bool {
+    pub(crate) fn copy(&self, from: &Self, context: &mut EvalContext<'_>) -> bool {
         let places = (from.encoded_target(context), self.encoded_target(context));
         let (Some((source, source_key)), Some((number, key))) = places else {
             return false;
@@ -130,7 +130,7 @@ impl Path {
         match (self.place.form, &*self.keys) {
             (
                 FieldType::Attributes | FieldType::Point(PointField::Attributes),
-                [Key::Text(key)],
+                [PathKey::Text(key)],
             ) => Some(key),
             _ => None,
         }
@@ -139,7 +139,7 @@ impl Path {
     /// Sets the attribute at this path from its pre-encoded form.
     pub(crate) fn set_entry(
         &self,
-        context: &mut Context<'_>,
+        context: &mut EvalContext<'_>,
         entry: &EncodedAttribute,
     ) -> Result<(), EvalError> {
         let number = match self.place.form {
@@ -152,11 +152,11 @@ impl Path {
 
     /// The field number, and the attribute key if any, under which the value is stored as an
     /// `AnyValue`.
-    fn encoded_target(&self, context: &Context<'_>) -> Option<(u32, Option<&str>)> {
+    fn encoded_target(&self, context: &EvalContext<'_>) -> Option<(u32, Option<&str>)> {
         match (self.place.form, &*self.keys) {
             (FieldType::Body, []) => Some((self.place.number, None)),
-            (FieldType::Attributes, [Key::Text(key)]) => Some((self.place.number, Some(key))),
-            (FieldType::Point(_), [Key::Text(key)]) => {
+            (FieldType::Attributes, [PathKey::Text(key)]) => Some((self.place.number, Some(key))),
+            (FieldType::Point(_), [PathKey::Text(key)]) => {
                 Some((context.kind?.attributes(), Some(key)))
             }
             _ => None,
@@ -165,7 +165,7 @@ impl Path {
 }
 
 impl FieldRef {
-    fn write(&self, context: &mut Context<'_>, value: &Value<'_>) -> Result<(), EvalError> {
+    fn write(&self, context: &mut EvalContext<'_>, value: &Value<'_>) -> Result<(), EvalError> {
         let kind = context.kind;
         let number = self.number;
         let record = context.frame_mut(self.frame);
@@ -275,7 +275,7 @@ impl FieldRef {
             }
             FieldType::Cache => {
                 context.cache = match value {
-                    Value::Nil => Map::default(),
+                    Value::Nil => OrderedMap::default(),
                     Value::Map(map) => map.clone().into_owned(),
                     other => return Err(no_map(other)),
                 };
@@ -331,8 +331,8 @@ fn set_attributes(
     number: u32,
     value: &Value<'_>,
 ) -> Result<(), EvalError> {
-    let empty = Map::default();
-    let Map(entries) = match value {
+    let empty = OrderedMap::default();
+    let OrderedMap(entries) = match value {
         Value::Nil => &empty,
         Value::Map(map) => map,
         other => return Err(no_map(other)),

@@ -19,8 +19,8 @@ fn compile(pattern: &str) -> Result<regex::Regex, crate::RegexError> {
 
 const NONE: [&str; 0] = [];
 
-fn statements(signal: Signal, level: Level, texts: &[&str]) -> Statements {
-    let read = Statements::new(
+fn statements(signal: Signal, level: ContextLevel, texts: &[&str]) -> StatementSequence {
+    let read = StatementSequence::new(
         signal,
         Some(level),
         texts,
@@ -32,8 +32,8 @@ fn statements(signal: Signal, level: Level, texts: &[&str]) -> Statements {
 }
 
 /// Applies statements and returns the resulting request.
-fn applied(statements: &Statements, body: &[u8]) -> Vec<u8> {
-    let changed = statements.apply(body, &Client::default(), &mut |_, _| {});
+fn applied(statements: &StatementSequence, body: &[u8]) -> Vec<u8> {
+    let changed = statements.apply(body, &ClientInfo::default(), &mut |_, _| {});
     changed.unwrap().unwrap_or_else(|| body.to_vec())
 }
 
@@ -196,15 +196,15 @@ proptest! {
             "keep_matching_keys(attributes, \".\")",
             "replace_pattern(severity_text, \"nothing\", \"else\")",
         ] {
-            let statements = statements(Signal::Logs, Level::Log, &[text]);
+            let statements = statements(Signal::Logs, ContextLevel::Log, &[text]);
             prop_assert_eq!(applied(&statements, &body), &*body, "{}", text);
         }
         let body = spans.encode_to_vec();
         for (level, text) in [
-            (Level::Span, "set(name, name)"),
-            (Level::SpanEvent, "delete_key(attributes, \"none\")"),
-            (Level::SpanEvent, "set(span.name, span.name)"),
-            (Level::Resource, "delete_key(attributes, \"none\")"),
+            (ContextLevel::Span, "set(name, name)"),
+            (ContextLevel::SpanEvent, "delete_key(attributes, \"none\")"),
+            (ContextLevel::SpanEvent, "set(span.name, span.name)"),
+            (ContextLevel::Resource, "delete_key(attributes, \"none\")"),
         ] {
             let statements = statements(Signal::Traces, level, &[text]);
             prop_assert_eq!(applied(&statements, &body), &*body, "{}", text);
@@ -218,7 +218,7 @@ proptest! {
             "delete_key(attributes, \"a\")",
             "set(severity_text, \"X\") where attributes[\"b\"] != nil",
         ];
-        let statements = statements(Signal::Logs, Level::Log, &texts);
+        let statements = statements(Signal::Logs, ContextLevel::Log, &texts);
         let body = applied(&statements, &logs.encode_to_vec());
         for resource in &mut logs.resource_logs {
             for record in resource.scope_logs.iter_mut().flat_map(|scope| &mut scope.log_records) {
@@ -253,7 +253,7 @@ proptest! {
             &format!("set(resource.attributes[\"long\"], \"{long}\")"),
             "set(scope.version, severity_text)",
         ];
-        let statements = statements(Signal::Logs, Level::Log, &texts);
+        let statements = statements(Signal::Logs, ContextLevel::Log, &texts);
         let body = applied(&statements, &logs.encode_to_vec());
         for resource in &mut logs.resource_logs {
             for scope in &mut resource.scope_logs {
@@ -282,10 +282,10 @@ proptest! {
     #[test]
     fn filter_keeps_items_that_do_not_match(mut logs in logs()) {
         let texts = ["severity_number > 12", "severity_text == \"A\""];
-        let conditions = Conditions::new(Signal::Logs, Level::Log, &texts, compile).unwrap();
-        let filter = Filter::new(Signal::Logs, ErrorMode::Propagate, vec![conditions]);
+        let conditions = ConditionSequence::new(Signal::Logs, ContextLevel::Log, &texts, compile).unwrap();
+        let filter = ConditionFilter::new(Signal::Logs, ErrorMode::Propagate, vec![conditions]);
         let body = logs.encode_to_vec();
-        let client = Client::default();
+        let client = ClientInfo::default();
         let found = filter.find(&body, &client, &mut |_, _| {}).unwrap();
         let left = filter.remove(&body, &client, &mut |_, _| {}).unwrap();
         let meets = |record: &LogRecord| record.severity_number > 12 || record.severity_text == "A";
@@ -331,7 +331,7 @@ fn metrics(names: &[&str]) -> ExportMetricsServiceRequest {
     }
 }
 
-fn after(level: Level, text: &str, names: &[&str]) -> Vec<Metric> {
+fn after(level: ContextLevel, text: &str, names: &[&str]) -> Vec<Metric> {
     let statements = statements(Signal::Metrics, level, &[text]);
     let body = applied(&statements, &metrics(names).encode_to_vec());
     let mut request = ExportMetricsServiceRequest::decode(&*body).unwrap();
@@ -341,7 +341,7 @@ fn after(level: Level, text: &str, names: &[&str]) -> Vec<Metric> {
 #[test]
 fn metrics_and_data_points_are_edited() {
     let found = after(
-        Level::Metric,
+        ContextLevel::Metric,
         "set(name, \"z\") where name == \"a\"",
         &["a", "b"],
     );
@@ -349,7 +349,7 @@ fn metrics_and_data_points_are_edited() {
     assert_eq!(names, ["z", "b"]);
 
     let found = after(
-        Level::DataPoint,
+        ContextLevel::DataPoint,
         "set(value_int, 7) where attributes[\"k\"] == \"v\"",
         &["a"],
     );
@@ -362,7 +362,7 @@ fn metrics_and_data_points_are_edited() {
     );
 
     let text = "convert_gauge_to_sum(\"cumulative\", true) where name == \"a\"";
-    let found = after(Level::Metric, text, &["a", "b"]);
+    let found = after(ContextLevel::Metric, text, &["a", "b"]);
     assert!(
         matches!(&found[0].data, Some(Data::Sum(sum)) if sum.is_monotonic && sum.data_points.len() == 2)
     );
@@ -370,7 +370,7 @@ fn metrics_and_data_points_are_edited() {
 
     // A copy is a separate metric, which statements also run on.
     let found = after(
-        Level::Metric,
+        ContextLevel::Metric,
         "copy_metric(name=\"c\") where name == \"a\"",
         &["a", "b"],
     );
@@ -382,16 +382,16 @@ fn metrics_and_data_points_are_edited() {
 fn added_metrics_are_limited() {
     let names = vec!["a"; 12_000];
     let found = after(
-        Level::Metric,
+        ContextLevel::Metric,
         "copy_metric(name=\"c\") where name == \"a\"",
         &names,
     );
     assert_eq!(found.len(), 24_000);
 
-    let endless = statements(Signal::Metrics, Level::Metric, &["copy_metric()"]);
+    let endless = statements(Signal::Metrics, ContextLevel::Metric, &["copy_metric()"]);
     let body = metrics(&["a"]).encode_to_vec();
     let error = endless
-        .apply(&body, &Client::default(), &mut |_, _| {})
+        .apply(&body, &ClientInfo::default(), &mut |_, _| {})
         .unwrap_err();
     assert!(error.to_string().contains("too many metrics"), "{error}");
 }
@@ -399,26 +399,30 @@ fn added_metrics_are_limited() {
 #[test]
 fn context_is_inferred_from_paths() {
     for (signal, texts, expected) in [
-        (Signal::Logs, vec!["set(log.body, 1)"], Ok(Level::Log)),
+        (
+            Signal::Logs,
+            vec!["set(log.body, 1)"],
+            Ok(ContextLevel::Log),
+        ),
         (
             Signal::Logs,
             vec!["set(resource.attributes[\"a\"], 1)"],
-            Ok(Level::Resource),
+            Ok(ContextLevel::Resource),
         ),
         (
             Signal::Logs,
             vec!["set(resource.attributes[\"a\"], scope.name)"],
-            Ok(Level::Scope),
+            Ok(ContextLevel::Scope),
         ),
         (
             Signal::Metrics,
             vec!["set(metric.name, \"a\") where datapoint.value_int == 1"],
-            Ok(Level::DataPoint),
+            Ok(ContextLevel::DataPoint),
         ),
         (
             Signal::Traces,
             vec!["set(span.name, \"a\")", "set(spanevent.name, \"a\")"],
-            Ok(Level::SpanEvent),
+            Ok(ContextLevel::SpanEvent),
         ),
         (
             Signal::Logs,
@@ -427,7 +431,7 @@ fn context_is_inferred_from_paths() {
         ),
         (Signal::Logs, vec!["set(body, 1)"], Err(0)),
     ] {
-        let read = Statements::new(signal, None, &texts, &NONE, ErrorMode::Ignore, compile);
+        let read = StatementSequence::new(signal, None, &texts, &NONE, ErrorMode::Ignore, compile);
         match expected {
             Ok(level) => assert_eq!(read.unwrap().level(), level, "{texts:?}"),
             Err(index) => assert_eq!(read.unwrap_err()[0].text, texts[index], "{texts:?}"),
@@ -443,9 +447,9 @@ fn all_errors_are_reported_with_offsets() {
         "sett(body, 1)",
         "set(body, IsMach(body, \"a\"))",
     ];
-    let read = Statements::new(
+    let read = StatementSequence::new(
         Signal::Logs,
-        Some(Level::Log),
+        Some(ContextLevel::Log),
         &texts,
         &["severity_number > \"", "true"],
         ErrorMode::Ignore,
@@ -483,11 +487,18 @@ fn error_mode_controls_error_handling() {
         (ErrorMode::Silent, 0, true),
         (ErrorMode::Propagate, 0, false),
     ] {
-        let read = Statements::new(Signal::Logs, Some(Level::Log), &texts, &NONE, mode, compile);
+        let read = StatementSequence::new(
+            Signal::Logs,
+            Some(ContextLevel::Log),
+            &texts,
+            &NONE,
+            mode,
+            compile,
+        );
         let mut count = 0;
         let changed = read
             .unwrap()
-            .apply(&body, &Client::default(), &mut |text, _| {
+            .apply(&body, &ClientInfo::default(), &mut |text, _| {
                 assert_eq!(text, texts[0]);
                 count += 1;
             });

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::LazyLock};
 
-use super::Part;
+use super::FormatPart;
 
 /// The names of one locale: tab-separated columns of pipe-separated names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,11 +43,11 @@ impl Locale {
 
     /// Returns the index and length of the name that `text` starts with. Returns `Some(None)` if
     /// `part` is not localized, and `None` if no name matches.
-    pub(super) fn find(self, part: Part, text: &str) -> Option<Option<(usize, usize)>> {
+    pub(super) fn find(self, part: FormatPart, text: &str) -> Option<Option<(usize, usize)>> {
         let column = match part {
-            Part::MonthName { is_short } => usize::from(is_short),
-            Part::DayName { is_short } => 2 + usize::from(is_short),
-            Part::Noon { .. } => 4,
+            FormatPart::MonthName { is_short } => usize::from(is_short),
+            FormatPart::DayName { is_short } => 2 + usize::from(is_short),
+            FormatPart::Noon { .. } => 4,
             _ => return Some(None),
         };
         let names = self.0.split('\t').nth(column)?.split('|').enumerate();

@@ -4,15 +4,15 @@ use std::{borrow::Cow, hash::BuildHasher as _};
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
-use super::{Map, Value};
+use super::{OrderedMap, Value};
 
 /// Up to this many entries, a linear search is faster than hashing.
 pub(crate) const LINEAR_SEARCH_MAX: usize = 16;
 
-/// A [`Map`] with a hash index, for code that looks up or inserts a number of keys that the input controls.
+/// A [`OrderedMap`] with a hash index, for code that looks up or inserts a number of keys that the input controls.
 #[derive(Debug, Default)]
 pub(crate) struct MapBuilder<'v> {
-    map: Map<'v>,
+    map: OrderedMap<'v>,
     /// Positions of the first `indexed` entries.
     index: HashTable<usize>,
     indexed: usize,
@@ -50,13 +50,13 @@ impl<'v> MapBuilder<'v> {
         }
     }
 
-    pub(crate) fn finish(self) -> Map<'v> {
+    pub(crate) fn finish(self) -> OrderedMap<'v> {
         self.map
     }
 }
 
-impl<'v> From<Map<'v>> for MapBuilder<'v> {
-    fn from(map: Map<'v>) -> Self {
+impl<'v> From<OrderedMap<'v>> for MapBuilder<'v> {
+    fn from(map: OrderedMap<'v>) -> Self {
         Self {
             map,
             ..Self::default()
@@ -82,7 +82,7 @@ mod tests {
         }
         assert_eq!(builder.index.len(), 100);
         assert!(builder.get("100").is_none());
-        let Map(entries) = builder.finish();
+        let OrderedMap(entries) = builder.finish();
         assert_eq!(entries.len(), 100);
         for (number, (key, value)) in (0..).zip(entries) {
             assert_eq!(key, number.to_string());

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::{Map, Value};
+use super::{OrderedMap, Value};
 use crate::tree::ComparisonOperator;
 
 /// Compares two values. Values of different types are unequal and unordered, except for integers
@@ -57,7 +57,7 @@ fn is_same(left: &Value<'_>, right: &Value<'_>) -> bool {
                     .zip(right)
                     .all(|(one, other)| is_same(one, other))
         }
-        (Value::Map(Map(entries)), Value::Map(right)) => {
+        (Value::Map(OrderedMap(entries)), Value::Map(right)) => {
             if entries.len() != right.0.len() {
                 return false;
             }
@@ -103,8 +103,8 @@ mod tests {
             (list(&[1, 2]), list(&[2, 1]), &[NotEqual]),
             (list(&[1]), vec![1.0].into(), &[NotEqual]),
             (
-                Map::from_iter([("a", 1i64), ("b", 2)]).into(),
-                Map::from_iter([("b", 2i64), ("a", 1)]).into(),
+                OrderedMap::from_iter([("a", 1i64), ("b", 2)]).into(),
+                OrderedMap::from_iter([("b", 2i64), ("a", 1)]).into(),
                 &[Equal],
             ),
         ];

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use protos::{AttributeValue, write};
 
-use super::{Map, Value};
+use super::{OrderedMap, Value};
 use crate::EvalError;
 
 impl<'v> Value<'v> {
@@ -32,7 +32,7 @@ impl<'v> Value<'v> {
                 }
                 write::bytes(out, 5, &list);
             }
-            Self::Map(Map(entries)) => {
+            Self::Map(OrderedMap(entries)) => {
                 let mut list = Vec::new();
                 for (key, value) in entries {
                     write_attribute(&mut list, 1, key, &value.encoded()?);
@@ -77,9 +77,11 @@ impl<'v> From<AttributeValue<'v>> for Value<'v> {
             AttributeValue::Double(number) => Self::Double(number),
             AttributeValue::Bytes(bytes) => Self::Bytes(bytes.into()),
             AttributeValue::Array(values) => Self::List(values.map(Self::from).collect()),
-            AttributeValue::Map(attributes) => Self::Map(Map(attributes
-                .map(|attribute| (attribute.key.into(), attribute.value.into()))
-                .collect())),
+            AttributeValue::Map(attributes) => Self::Map(OrderedMap(
+                attributes
+                    .map(|attribute| (attribute.key.into(), attribute.value.into()))
+                    .collect(),
+            )),
         }
     }
 }

@@ -3,15 +3,15 @@
 use std::{borrow::Cow, cmp::Ordering, collections::HashSet};
 
 use super::{
-    Node,
-    functions::{Function, function},
-    run::{Scope, compare, int, member, number, text, truth},
+    ExpressionNode,
+    functions::{BuiltinFunction, function},
+    run::{EvalScope, compare, int, member, number, text, truth},
 };
 use crate::{Map, Value};
 
 /// A function that evaluates a predicate for each element of an array.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Predicate {
+pub(super) enum PredicateFunction {
     All,
     Any,
     One,
@@ -29,32 +29,32 @@ pub(super) enum Predicate {
     Sum,
 }
 
-pub(super) const PREDICATES: [(&str, Predicate); 15] = [
-    ("all", Predicate::All),
-    ("any", Predicate::Any),
-    ("one", Predicate::One),
-    ("none", Predicate::None),
-    ("filter", Predicate::Filter),
-    ("map", Predicate::Map),
-    ("count", Predicate::Count),
-    ("find", Predicate::Find),
-    ("findIndex", Predicate::FindIndex),
-    ("findLast", Predicate::FindLast),
-    ("findLastIndex", Predicate::FindLastIndex),
-    ("groupBy", Predicate::GroupBy),
-    ("reduce", Predicate::Reduce),
-    ("sortBy", Predicate::SortBy),
-    ("sum", Predicate::Sum),
+pub(super) const PREDICATES: [(&str, PredicateFunction); 15] = [
+    ("all", PredicateFunction::All),
+    ("any", PredicateFunction::Any),
+    ("one", PredicateFunction::One),
+    ("none", PredicateFunction::None),
+    ("filter", PredicateFunction::Filter),
+    ("map", PredicateFunction::Map),
+    ("count", PredicateFunction::Count),
+    ("find", PredicateFunction::Find),
+    ("findIndex", PredicateFunction::FindIndex),
+    ("findLast", PredicateFunction::FindLast),
+    ("findLastIndex", PredicateFunction::FindLastIndex),
+    ("groupBy", PredicateFunction::GroupBy),
+    ("reduce", PredicateFunction::Reduce),
+    ("sortBy", PredicateFunction::SortBy),
+    ("sum", PredicateFunction::Sum),
 ];
 
-impl Predicate {
+impl PredicateFunction {
     /// Whether an initial value or a sort order may follow the predicate.
     pub(super) fn has_extra_argument(self) -> bool {
         matches!(self, Self::Reduce | Self::SortBy)
     }
 }
 
-pub(super) static FUNCTIONS: &[Function] = &[
+pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
     function("concat", (1, 64), |values| {
         let arrays = values.iter().map(|value| list(value).cloned());
         Ok(arrays.collect::<Result<Vec<_>, _>>()?.concat().into())
@@ -191,14 +191,14 @@ fn sort(values: &[Value], keys: &[Value], order: Option<&Value>) -> Result<Value
 
 /// Evaluates a predicate function. Without a predicate in `arguments`, each element is its own result.
 pub(super) fn each(
-    predicate: Predicate,
+    predicate: PredicateFunction,
     array: &Value,
-    arguments: &[Node],
-    scope: &Scope<'_>,
+    arguments: &[ExpressionNode],
+    scope: &EvalScope<'_>,
 ) -> Result<Value, String> {
     let values = list(array)?;
     let extra = arguments.get(1).map(|node| node.owned(scope)).transpose()?;
-    let evaluate = |scope: Scope<'_>, index: usize| match arguments.first() {
+    let evaluate = |scope: EvalScope<'_>, index: usize| match arguments.first() {
         Some(node) => node.owned(&scope.about(index, &values[index])),
         None => Ok(values[index].clone()),
     };
@@ -219,20 +219,20 @@ pub(super) fn each(
     let matches = || indexes(true).collect::<Result<Vec<_>, _>>();
     let element = |index: usize| values[index].clone();
     Ok(match predicate {
-        Predicate::All => indexes(false).next().transpose()?.is_none().into(),
-        Predicate::Any => indexes(true).next().transpose()?.is_some().into(),
-        Predicate::None => indexes(true).next().transpose()?.is_none().into(),
-        Predicate::One => (matches()?.len() == 1).into(),
-        Predicate::Count => matches()?.len().into(),
-        Predicate::Filter => matches()?.into_iter().map(element).collect(),
-        Predicate::Find => indexes(true).next().transpose()?.map(element).into(),
-        Predicate::FindIndex => indexes(true).next().transpose()?.into(),
-        Predicate::FindLast => indexes(true).next_back().transpose()?.map(element).into(),
-        Predicate::FindLastIndex => indexes(true).next_back().transpose()?.into(),
-        Predicate::Map => results()?.into(),
-        Predicate::Sum => sum(&results()?)?,
-        Predicate::SortBy => sort(values, &results()?, extra.as_ref())?,
-        Predicate::GroupBy => {
+        PredicateFunction::All => indexes(false).next().transpose()?.is_none().into(),
+        PredicateFunction::Any => indexes(true).next().transpose()?.is_some().into(),
+        PredicateFunction::None => indexes(true).next().transpose()?.is_none().into(),
+        PredicateFunction::One => (matches()?.len() == 1).into(),
+        PredicateFunction::Count => matches()?.len().into(),
+        PredicateFunction::Filter => matches()?.into_iter().map(element).collect(),
+        PredicateFunction::Find => indexes(true).next().transpose()?.map(element).into(),
+        PredicateFunction::FindIndex => indexes(true).next().transpose()?.into(),
+        PredicateFunction::FindLast => indexes(true).next_back().transpose()?.map(element).into(),
+        PredicateFunction::FindLastIndex => indexes(true).next_back().transpose()?.into(),
+        PredicateFunction::Map => results()?.into(),
+        PredicateFunction::Sum => sum(&results()?)?,
+        PredicateFunction::SortBy => sort(values, &results()?, extra.as_ref())?,
+        PredicateFunction::GroupBy => {
             let mut groups = Map::new();
             for (result, value) in results()?.iter().zip(values) {
                 if let Value::Array(group) = groups
@@ -244,7 +244,7 @@ pub(super) fn each(
             }
             groups.into()
         }
-        Predicate::Reduce => {
+        PredicateFunction::Reduce => {
             let start = usize::from(extra.is_none());
             let mut accumulator = extra
                 .or_else(|| values.first().cloned())

@@ -12,7 +12,7 @@ use super::{
 use crate::Value;
 
 #[derive(Debug)]
-pub(super) struct Function {
+pub(super) struct BuiltinFunction {
     pub(super) name: &'static str,
     /// The minimum and maximum number of arguments.
     pub(super) arguments: (usize, usize),
@@ -23,15 +23,15 @@ pub(super) const fn function(
     name: &'static str,
     arguments: (usize, usize),
     run: fn(&[Cow<'_, Value>]) -> Result<Value, String>,
-) -> Function {
-    Function {
+) -> BuiltinFunction {
+    BuiltinFunction {
         name,
         arguments,
         run,
     }
 }
 
-static FUNCTIONS: &[Function] = &[
+static FUNCTIONS: &[BuiltinFunction] = &[
     function("abs", (1, 1), |values| match values[0].as_i64() {
         Some(whole) => Ok(whole.wrapping_abs().into()),
         None => Ok(number(&values[0])?.abs().into()),
@@ -212,7 +212,7 @@ const REPEATED_BYTES_MAX: usize = 1 << 20;
 ///
 /// # Errors
 /// Fails if there is no such function.
-pub(super) fn find(name: &str) -> Result<&'static Function, String> {
+pub(super) fn find(name: &str) -> Result<&'static BuiltinFunction, String> {
     let all = || {
         FUNCTIONS
             .iter()

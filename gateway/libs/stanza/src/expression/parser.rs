@@ -3,13 +3,13 @@
 use ottl::Compile;
 
 use super::{
-    Node, Operator,
+    BinaryOperator, ExpressionNode,
     collections::PREDICATES,
     functions,
     lexer::{Token, tokens},
     time,
 };
-use crate::{Map, Value, field::Root};
+use crate::{Map, Value, field::FieldRoot};
 
 /// Maximum nesting depth, which prevents a stack overflow.
 const NESTING_MAX: usize = 64;
@@ -18,31 +18,31 @@ const NESTING_MAX: usize = 64;
 const BYTES_MAX: usize = 64 << 10;
 
 /// Binary operators and their precedence.
-const OPERATORS: [(&str, Operator, u8); 24] = [
-    ("||", Operator::Or, 10),
-    ("or", Operator::Or, 10),
-    ("&&", Operator::And, 15),
-    ("and", Operator::And, 15),
-    ("==", Operator::Equal, 20),
-    ("!=", Operator::Unequal, 20),
-    ("<", Operator::Less, 20),
-    ("<=", Operator::LessOrEqual, 20),
-    (">", Operator::Greater, 20),
-    (">=", Operator::GreaterOrEqual, 20),
-    ("in", Operator::In, 20),
-    ("contains", Operator::Contains, 20),
-    ("startsWith", Operator::StartsWith, 20),
-    ("endsWith", Operator::EndsWith, 20),
-    ("..", Operator::Range, 25),
-    ("+", Operator::Plus, 30),
-    ("-", Operator::Minus, 30),
-    ("*", Operator::Times, 60),
-    ("/", Operator::Divided, 60),
-    ("%", Operator::Modulo, 60),
-    ("**", Operator::Power, 100),
-    ("^", Operator::Power, 100),
-    ("??", Operator::Coalesce, 120),
-    ("|", Operator::Or, 0),
+const OPERATORS: [(&str, BinaryOperator, u8); 24] = [
+    ("||", BinaryOperator::Or, 10),
+    ("or", BinaryOperator::Or, 10),
+    ("&&", BinaryOperator::And, 15),
+    ("and", BinaryOperator::And, 15),
+    ("==", BinaryOperator::Equal, 20),
+    ("!=", BinaryOperator::Unequal, 20),
+    ("<", BinaryOperator::Less, 20),
+    ("<=", BinaryOperator::LessOrEqual, 20),
+    (">", BinaryOperator::Greater, 20),
+    (">=", BinaryOperator::GreaterOrEqual, 20),
+    ("in", BinaryOperator::In, 20),
+    ("contains", BinaryOperator::Contains, 20),
+    ("startsWith", BinaryOperator::StartsWith, 20),
+    ("endsWith", BinaryOperator::EndsWith, 20),
+    ("..", BinaryOperator::Range, 25),
+    ("+", BinaryOperator::Plus, 30),
+    ("-", BinaryOperator::Minus, 30),
+    ("*", BinaryOperator::Times, 60),
+    ("/", BinaryOperator::Divided, 60),
+    ("%", BinaryOperator::Modulo, 60),
+    ("**", BinaryOperator::Power, 100),
+    ("^", BinaryOperator::Power, 100),
+    ("??", BinaryOperator::Coalesce, 120),
+    ("|", BinaryOperator::Or, 0),
 ];
 
 /// Precedence of `matches`.
@@ -52,7 +52,7 @@ const MATCHES: u8 = 20;
 const NOT: u8 = 50;
 const SIGN: u8 = 90;
 
-struct Parser {
+struct ExpressionParser {
     tokens: Vec<Token>,
     at: usize,
     depth: usize,
@@ -63,11 +63,11 @@ struct Parser {
     compile: Compile,
 }
 
-pub(super) fn parse(source: &str, compile: Compile) -> Result<Node, String> {
+pub(super) fn parse(source: &str, compile: Compile) -> Result<ExpressionNode, String> {
     if source.len() > BYTES_MAX {
         return Err(format!("longer than {BYTES_MAX} bytes"));
     }
-    let mut parser = Parser {
+    let mut parser = ExpressionParser {
         tokens: tokens(source)?,
         at: 0,
         depth: 0,
@@ -91,7 +91,7 @@ fn describe(token: &Token) -> String {
     }
 }
 
-impl Parser {
+impl ExpressionParser {
     fn peek(&self) -> Option<&Token> {
         self.tokens.get(self.at)
     }
@@ -115,7 +115,7 @@ impl Parser {
         }
     }
 
-    fn expression(&mut self) -> Result<Node, String> {
+    fn expression(&mut self) -> Result<ExpressionNode, String> {
         if self.depth >= NESTING_MAX {
             return Err(format!("nested more than {NESTING_MAX} levels deep"));
         }
@@ -132,7 +132,7 @@ impl Parser {
     }
 
     /// Parses `name = value; body`, after `let`.
-    fn declaration(&mut self) -> Result<Node, String> {
+    fn declaration(&mut self) -> Result<ExpressionNode, String> {
         let Some(Token::Name(name)) = self.peek().cloned() else {
             return Err("expected a variable name after \"let\"".to_owned());
         };
@@ -143,11 +143,11 @@ impl Parser {
         self.variables.push(name);
         let body = self.expression();
         self.variables.pop();
-        Ok(Node::Let(Box::new(value), Box::new(body?)))
+        Ok(ExpressionNode::Let(Box::new(value), Box::new(body?)))
     }
 
     /// Parses `condition { a } else { b }`, after `if`.
-    fn conditional(&mut self) -> Result<Node, String> {
+    fn conditional(&mut self) -> Result<ExpressionNode, String> {
         let condition = self.expression()?;
         let then = self.block()?;
         self.expect("else")?;
@@ -155,14 +155,14 @@ impl Parser {
             Some(Token::Name(name)) if name == "if" => self.expression()?,
             _ => self.block()?,
         };
-        Ok(Node::Choice(
+        Ok(ExpressionNode::Choice(
             Box::new(condition),
             Box::new(then),
             Box::new(otherwise),
         ))
     }
 
-    fn block(&mut self) -> Result<Node, String> {
+    fn block(&mut self) -> Result<ExpressionNode, String> {
         self.expect("{")?;
         let node = self.expression()?;
         self.expect("}")?;
@@ -170,7 +170,7 @@ impl Parser {
     }
 
     /// Consumes `<`, `<=`, `>` or `>=`.
-    fn ordering(&mut self) -> Option<Operator> {
+    fn ordering(&mut self) -> Option<BinaryOperator> {
         let mut orderings = OPERATORS
             .iter()
             .filter(|(sign, ..)| sign.starts_with(['<', '>']));
@@ -179,32 +179,32 @@ impl Parser {
             .map(|(_, operator, _)| *operator)
     }
 
-    fn variable(&self, name: &str) -> Result<Node, String> {
+    fn variable(&self, name: &str) -> Result<ExpressionNode, String> {
         if let Some(index) = self.variables.iter().rev().position(|known| known == name) {
-            return Ok(Node::Variable(index));
+            return Ok(ExpressionNode::Variable(index));
         }
         Ok(match name {
-            "true" => Node::Literal(true.into()),
-            "false" => Node::Literal(false.into()),
-            "nil" => Node::Literal(Value::Null),
-            "timestamp" => Node::Timestamp,
-            "severity" => Node::Severity,
-            "severity_text" => Node::SeverityText,
-            _ => Node::Root(Root::named(name).ok_or_else(|| {
+            "true" => ExpressionNode::Literal(true.into()),
+            "false" => ExpressionNode::Literal(false.into()),
+            "nil" => ExpressionNode::Literal(Value::Null),
+            "timestamp" => ExpressionNode::Timestamp,
+            "severity" => ExpressionNode::Severity,
+            "severity_text" => ExpressionNode::SeverityText,
+            _ => ExpressionNode::Root(FieldRoot::named(name).ok_or_else(|| {
                 format!("unknown variable {name:?}: expected body, attributes, resource, timestamp, severity or severity_text")
             })?),
         })
     }
 
-    fn choice(&mut self) -> Result<Node, String> {
+    fn choice(&mut self) -> Result<ExpressionNode, String> {
         let condition = self.binary(0)?;
         if !self.accept("?") {
             return Ok(condition);
         }
         if self.accept(":") {
             let other = self.expression()?;
-            return Ok(Node::Binary(
-                Operator::Coalesce,
+            return Ok(ExpressionNode::Binary(
+                BinaryOperator::Coalesce,
                 Box::new(condition),
                 Box::new(other),
             ));
@@ -212,14 +212,14 @@ impl Parser {
         let one = self.expression()?;
         self.expect(":")?;
         let other = self.expression()?;
-        Ok(Node::Choice(
+        Ok(ExpressionNode::Choice(
             Box::new(condition),
             Box::new(one),
             Box::new(other),
         ))
     }
 
-    fn binary(&mut self, least: u8) -> Result<Node, String> {
+    fn binary(&mut self, least: u8) -> Result<ExpressionNode, String> {
         let mut left = self.unary()?;
         loop {
             let start = self.at;
@@ -245,38 +245,42 @@ impl Parser {
                     self.matches(left, right)?
                 }
                 ("|", _) => self.piped(left)?,
-                (_, Some((_, Operator::Power, _))) => {
+                (_, Some((_, BinaryOperator::Power, _))) => {
                     let right = self.binary(strength)?;
-                    Node::Binary(Operator::Power, Box::new(left), Box::new(right))
+                    ExpressionNode::Binary(BinaryOperator::Power, Box::new(left), Box::new(right))
                 }
                 (sign, Some((_, operator, _))) if sign.starts_with(['<', '>']) => {
                     let mut links = vec![(*operator, self.binary(strength + 1)?)];
                     while let Some(operator) = self.ordering() {
                         links.push((operator, self.binary(strength + 1)?));
                     }
-                    Node::Chain(Box::new(left), links)
+                    ExpressionNode::Chain(Box::new(left), links)
                 }
                 (_, Some((_, operator, _))) => {
                     let right = self.binary(strength + 1)?;
-                    Node::Binary(*operator, Box::new(left), Box::new(right))
+                    ExpressionNode::Binary(*operator, Box::new(left), Box::new(right))
                 }
                 _ => return Err(format!("unexpected token {word:?}")),
             };
             left = if is_not {
-                Node::Not(Box::new(node))
+                ExpressionNode::Not(Box::new(node))
             } else {
                 node
             };
         }
     }
 
-    fn matches(&self, text: Node, pattern: Node) -> Result<Node, String> {
+    fn matches(
+        &self,
+        text: ExpressionNode,
+        pattern: ExpressionNode,
+    ) -> Result<ExpressionNode, String> {
         match pattern {
-            Node::Literal(Value::String(pattern)) => {
+            ExpressionNode::Literal(Value::String(pattern)) => {
                 let pattern = (self.compile)(&pattern).map_err(|error| error.to_string())?;
-                Ok(Node::Matches(Box::new(text), pattern))
+                Ok(ExpressionNode::Matches(Box::new(text), pattern))
             }
-            pattern => Ok(Node::MatchesSome(
+            pattern => Ok(ExpressionNode::MatchesSome(
                 Box::new(text),
                 Box::new(pattern),
                 self.compile,
@@ -285,7 +289,7 @@ impl Parser {
     }
 
     /// Parses the call after `|`, with `first` as its first argument.
-    fn piped(&mut self, first: Node) -> Result<Node, String> {
+    fn piped(&mut self, first: ExpressionNode) -> Result<ExpressionNode, String> {
         let Some(Token::Name(name)) = self.peek().cloned() else {
             return Err("expected a function name after \"|\"".to_owned());
         };
@@ -295,15 +299,17 @@ impl Parser {
         self.members(call)
     }
 
-    fn unary(&mut self) -> Result<Node, String> {
+    fn unary(&mut self) -> Result<ExpressionNode, String> {
         if self.depth >= NESTING_MAX {
             return Err(format!("nested more than {NESTING_MAX} levels deep"));
         }
         self.depth += 1;
         let node = if self.accept("not") || self.accept("!") {
-            self.binary(NOT).map(|node| Node::Not(Box::new(node)))
+            self.binary(NOT)
+                .map(|node| ExpressionNode::Not(Box::new(node)))
         } else if self.accept("-") {
-            self.binary(SIGN).map(|node| Node::Minus(Box::new(node)))
+            self.binary(SIGN)
+                .map(|node| ExpressionNode::Minus(Box::new(node)))
         } else if self.accept("+") {
             self.binary(SIGN)
         } else {
@@ -313,7 +319,7 @@ impl Parser {
         node
     }
 
-    fn members(&mut self, mut node: Node) -> Result<Node, String> {
+    fn members(&mut self, mut node: ExpressionNode) -> Result<ExpressionNode, String> {
         // After `?.`, a nil value short-circuits the rest of the chain.
         let mut is_optional = false;
         loop {
@@ -327,12 +333,15 @@ impl Parser {
                 if self.accept("(") {
                     let mut arguments = vec![node];
                     arguments.extend(self.list(")", Self::expression)?);
-                    node = Node::Method(time::method(&name, arguments.len() - 1)?, arguments);
+                    node = ExpressionNode::Method(
+                        time::method(&name, arguments.len() - 1)?,
+                        arguments,
+                    );
                     continue;
                 }
-                node = Node::Member {
+                node = ExpressionNode::Member {
                     of: Box::new(node),
-                    name: Box::new(Node::Literal(name.into())),
+                    name: Box::new(ExpressionNode::Literal(name.into())),
                     is_optional,
                 };
             } else if self.accept("[") {
@@ -343,7 +352,7 @@ impl Parser {
         }
     }
 
-    fn bracket(&mut self, of: Node, is_optional: bool) -> Result<Node, String> {
+    fn bracket(&mut self, of: ExpressionNode, is_optional: bool) -> Result<ExpressionNode, String> {
         let of = Box::new(of);
         let from = match self.peek() {
             Some(Token::Sign(":")) => None,
@@ -352,7 +361,7 @@ impl Parser {
         if !self.accept(":") {
             self.expect("]")?;
             let name = from.ok_or("an index is missing")?;
-            return Ok(Node::Member {
+            return Ok(ExpressionNode::Member {
                 of,
                 name,
                 is_optional,
@@ -363,16 +372,16 @@ impl Parser {
             _ => Some(Box::new(self.expression()?)),
         };
         self.expect("]")?;
-        Ok(Node::Slice { of, from, to })
+        Ok(ExpressionNode::Slice { of, from, to })
     }
 
-    fn primary(&mut self) -> Result<Node, String> {
+    fn primary(&mut self) -> Result<ExpressionNode, String> {
         let token = self.peek().cloned().ok_or("a value is missing")?;
         self.at += 1;
         Ok(match token {
-            Token::Text(text) => Node::Literal(text.into()),
-            Token::Int(number) => Node::Literal(number.into()),
-            Token::Double(number) => Node::Literal(number.into()),
+            Token::Text(text) => ExpressionNode::Literal(text.into()),
+            Token::Int(number) => ExpressionNode::Literal(number.into()),
+            Token::Double(number) => ExpressionNode::Literal(number.into()),
             Token::Name(name) if self.accept("(") => self.call(&name, None)?,
             Token::Name(name) => self.variable(&name)?,
             Token::Sign("(") => {
@@ -380,25 +389,25 @@ impl Parser {
                 self.expect(")")?;
                 node
             }
-            Token::Sign("[") => Node::Array(self.list("]", Self::expression)?),
-            Token::Sign("{") => Node::Object(self.list("}", Self::pair)?),
-            Token::Sign("#") if self.predicates > 0 => Node::Element,
-            Token::Sign("#index") if self.predicates > 0 => Node::Index,
-            Token::Sign("#acc") if self.predicates > 0 => Node::Accumulator,
+            Token::Sign("[") => ExpressionNode::Array(self.list("]", Self::expression)?),
+            Token::Sign("{") => ExpressionNode::Object(self.list("}", Self::pair)?),
+            Token::Sign("#") if self.predicates > 0 => ExpressionNode::Element,
+            Token::Sign("#index") if self.predicates > 0 => ExpressionNode::Index,
+            Token::Sign("#acc") if self.predicates > 0 => ExpressionNode::Accumulator,
             // `.name` is short for `#.name`.
             Token::Sign(".") if self.predicates > 0 => {
                 self.at -= 1;
-                Node::Element
+                ExpressionNode::Element
             }
             token => return Err(format!("a value is missing before {}", describe(&token))),
         })
     }
 
-    fn pair(&mut self) -> Result<(Node, Node), String> {
+    fn pair(&mut self) -> Result<(ExpressionNode, ExpressionNode), String> {
         let name = match self.peek().cloned() {
             Some(Token::Name(name) | Token::Text(name)) => {
                 self.at += 1;
-                Node::Literal(name.into())
+                ExpressionNode::Literal(name.into())
             }
             _ => {
                 self.expect("(")?;
@@ -431,14 +440,18 @@ impl Parser {
     }
 
     /// Parses the arguments of a call, after the opening parenthesis.
-    fn call(&mut self, name: &str, first: Option<Node>) -> Result<Node, String> {
+    fn call(
+        &mut self,
+        name: &str,
+        first: Option<ExpressionNode>,
+    ) -> Result<ExpressionNode, String> {
         if let Some((_, predicate)) = PREDICATES.iter().find(|(known, _)| *known == name) {
             let (list, is_piped) = match first {
                 Some(first) => (first, true),
                 None => (self.expression()?, false),
             };
             if self.accept(")") {
-                return Ok(Node::Each(*predicate, Box::new(list), Vec::new()));
+                return Ok(ExpressionNode::Each(*predicate, Box::new(list), Vec::new()));
             }
             if !is_piped {
                 self.expect(",")?;
@@ -451,10 +464,10 @@ impl Parser {
                 arguments.push(self.expression()?);
             }
             self.expect(")")?;
-            return Ok(Node::Each(*predicate, Box::new(list), arguments));
+            return Ok(ExpressionNode::Each(*predicate, Box::new(list), arguments));
         }
         let function = functions::find(name)?;
-        let mut arguments: Vec<Node> = first.into_iter().collect();
+        let mut arguments: Vec<ExpressionNode> = first.into_iter().collect();
         arguments.extend(self.list(")", Self::expression)?);
         let (least, most) = function.arguments;
         if !(least..=most).contains(&arguments.len()) {
@@ -463,11 +476,11 @@ impl Parser {
                 arguments.len()
             ));
         }
-        Ok(Node::Call(function, arguments))
+        Ok(ExpressionNode::Call(function, arguments))
     }
 
     /// Parses a predicate, which may be enclosed in braces.
-    fn question(&mut self) -> Result<Node, String> {
+    fn question(&mut self) -> Result<ExpressionNode, String> {
         match self.peek() {
             Some(Token::Sign("{")) => self.block(),
             _ => self.expression(),

@@ -2,31 +2,31 @@
 
 use std::{borrow::Cow, cmp::Ordering};
 
-use super::{Node, Operator, collections, parser::object, time};
-use crate::{Entry, Value};
+use super::{BinaryOperator, ExpressionNode, collections, parser::object, time};
+use crate::{LogEntry, Value};
 
 /// Maximum number of elements in a range.
 const RANGE_MAX: i64 = 100_000;
 
 /// The environment of an evaluation.
 #[derive(Clone, Copy)]
-pub(super) struct Scope<'e> {
-    entry: &'e Entry,
+pub(super) struct EvalScope<'e> {
+    entry: &'e LogEntry,
     /// The current element in a predicate.
     element: Option<&'e Value>,
     index: usize,
     accumulator: Option<&'e Value>,
     /// The innermost `let` variable.
-    variable: Option<&'e Binding<'e>>,
+    variable: Option<&'e VariableBinding<'e>>,
 }
 
-struct Binding<'e> {
+struct VariableBinding<'e> {
     value: &'e Value,
     outer: Option<&'e Self>,
 }
 
-impl<'e> Scope<'e> {
-    pub(super) fn of(entry: &'e Entry) -> Self {
+impl<'e> EvalScope<'e> {
+    pub(super) fn of(entry: &'e LogEntry) -> Self {
         Self {
             entry,
             element: None,
@@ -60,8 +60,8 @@ fn new<'e>(value: impl Into<Value>) -> Evaluated<'e> {
     Ok(Cow::Owned(value.into()))
 }
 
-impl Node {
-    pub(super) fn value<'e>(&'e self, scope: &Scope<'e>) -> Evaluated<'e> {
+impl ExpressionNode {
+    pub(super) fn value<'e>(&'e self, scope: &EvalScope<'e>) -> Evaluated<'e> {
         match self {
             Self::Literal(value) => Ok(Cow::Borrowed(value)),
             Self::Root(root) => Ok(Cow::Borrowed(root.of(scope.entry))),
@@ -73,11 +73,11 @@ impl Node {
             Self::SeverityText => new(&*scope.entry.severity_text),
             Self::Let(value, body) => {
                 let value = value.value(scope)?;
-                let binding = Binding {
+                let binding = VariableBinding {
                     value: &value,
                     outer: scope.variable,
                 };
-                new(body.owned(&Scope {
+                new(body.owned(&EvalScope {
                     variable: Some(&binding),
                     ..*scope
                 })?)
@@ -94,9 +94,9 @@ impl Node {
                     let right = right.value(scope)?;
                     let order = compare(&left, &right)?;
                     let holds = match operator {
-                        Operator::Less => order.is_lt(),
-                        Operator::LessOrEqual => order.is_le(),
-                        Operator::Greater => order.is_gt(),
+                        BinaryOperator::Less => order.is_lt(),
+                        BinaryOperator::LessOrEqual => order.is_le(),
+                        BinaryOperator::Greater => order.is_gt(),
                         _ => order.is_ge(),
                     };
                     if !holds {
@@ -175,23 +175,23 @@ impl Node {
         }
     }
 
-    pub(super) fn owned<'e>(&'e self, scope: &Scope<'e>) -> Result<Value, String> {
+    pub(super) fn owned<'e>(&'e self, scope: &EvalScope<'e>) -> Result<Value, String> {
         self.value(scope).map(Cow::into_owned)
     }
 }
 
 fn binary<'e>(
-    operator: Operator,
-    one: &'e Node,
-    other: &'e Node,
-    scope: &Scope<'e>,
+    operator: BinaryOperator,
+    one: &'e ExpressionNode,
+    other: &'e ExpressionNode,
+    scope: &EvalScope<'e>,
 ) -> Evaluated<'e> {
     let left = one.value(scope)?;
     match operator {
-        Operator::Or => return new(truth(&left)? || truth(&*other.value(scope)?)?),
-        Operator::And => return new(truth(&left)? && truth(&*other.value(scope)?)?),
-        Operator::Coalesce if left.is_null() => return other.value(scope),
-        Operator::Coalesce => return Ok(left),
+        BinaryOperator::Or => return new(truth(&left)? || truth(&*other.value(scope)?)?),
+        BinaryOperator::And => return new(truth(&left)? && truth(&*other.value(scope)?)?),
+        BinaryOperator::Coalesce if left.is_null() => return other.value(scope),
+        BinaryOperator::Coalesce => return Ok(left),
         _ => {}
     }
     let right = other.value(scope)?;
@@ -199,9 +199,9 @@ fn binary<'e>(
     let texts = || Ok::<_, String>((text(left)?, text(right)?));
     let has_nothing = left.is_null() || right.is_null();
     match operator {
-        Operator::Equal => new(equal(left, right)),
-        Operator::Unequal => new(!equal(left, right)),
-        Operator::In => match right {
+        BinaryOperator::Equal => new(equal(left, right)),
+        BinaryOperator::Unequal => new(!equal(left, right)),
+        BinaryOperator::In => match right {
             Value::Null => new(false),
             Value::Array(values) => new(values.iter().any(|value| equal(left, value))),
             Value::Object(values) => new(values.contains_key(text(left)?)),
@@ -209,11 +209,15 @@ fn binary<'e>(
                 "the operator \"in\" needs an array or a map, got {other}"
             )),
         },
-        Operator::Contains | Operator::StartsWith | Operator::EndsWith if has_nothing => new(false),
-        Operator::Contains => texts().and_then(|(one, other)| new(one.contains(other))),
-        Operator::StartsWith => texts().and_then(|(one, other)| new(one.starts_with(other))),
-        Operator::EndsWith => texts().and_then(|(one, other)| new(one.ends_with(other))),
-        Operator::Range => {
+        BinaryOperator::Contains | BinaryOperator::StartsWith | BinaryOperator::EndsWith
+            if has_nothing =>
+        {
+            new(false)
+        }
+        BinaryOperator::Contains => texts().and_then(|(one, other)| new(one.contains(other))),
+        BinaryOperator::StartsWith => texts().and_then(|(one, other)| new(one.starts_with(other))),
+        BinaryOperator::EndsWith => texts().and_then(|(one, other)| new(one.ends_with(other))),
+        BinaryOperator::Range => {
             let (from, to) = (int(left)?, int(right)?);
             if to.saturating_sub(from) > RANGE_MAX {
                 return Err(format!("a range has more than {RANGE_MAX} numbers"));
@@ -224,8 +228,10 @@ fn binary<'e>(
     }
 }
 
-fn calculate<'e>(operator: Operator, left: &Value, right: &Value) -> Evaluated<'e> {
-    if let (Operator::Plus, Value::String(one), Value::String(other)) = (operator, left, right) {
+fn calculate<'e>(operator: BinaryOperator, left: &Value, right: &Value) -> Evaluated<'e> {
+    if let (BinaryOperator::Plus, Value::String(one), Value::String(other)) =
+        (operator, left, right)
+    {
         return new(format!("{one}{other}"));
     }
     if let Some(result) = time::calculate(operator, left, right) {
@@ -233,11 +239,11 @@ fn calculate<'e>(operator: Operator, left: &Value, right: &Value) -> Evaluated<'
     }
     if let (Some(one), Some(other)) = (left.as_i64(), right.as_i64()) {
         let whole = match operator {
-            Operator::Plus => Some(one.wrapping_add(other)),
-            Operator::Minus => Some(one.wrapping_sub(other)),
-            Operator::Times => Some(one.wrapping_mul(other)),
-            Operator::Modulo if other == 0 => return Err("division by zero".to_owned()),
-            Operator::Modulo => Some(one.wrapping_rem(other)),
+            BinaryOperator::Plus => Some(one.wrapping_add(other)),
+            BinaryOperator::Minus => Some(one.wrapping_sub(other)),
+            BinaryOperator::Times => Some(one.wrapping_mul(other)),
+            BinaryOperator::Modulo if other == 0 => return Err("division by zero".to_owned()),
+            BinaryOperator::Modulo => Some(one.wrapping_rem(other)),
             _ => None,
         };
         if let Some(whole) = whole {
@@ -246,11 +252,11 @@ fn calculate<'e>(operator: Operator, left: &Value, right: &Value) -> Evaluated<'
     }
     let (one, other) = (number(left)?, number(right)?);
     new(match operator {
-        Operator::Plus => one + other,
-        Operator::Minus => one - other,
-        Operator::Times => one * other,
-        Operator::Divided => one / other,
-        Operator::Power => one.powf(other),
+        BinaryOperator::Plus => one + other,
+        BinaryOperator::Minus => one - other,
+        BinaryOperator::Times => one * other,
+        BinaryOperator::Divided => one / other,
+        BinaryOperator::Power => one.powf(other),
         _ => return Err("the operator % needs integers".to_owned()),
     })
 }

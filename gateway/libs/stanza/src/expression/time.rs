@@ -14,8 +14,8 @@ use ottl::TimeFormat;
 use serde_json::json;
 
 use super::{
-    Operator,
-    functions::{Function, function},
+    BinaryOperator,
+    functions::{BuiltinFunction, function},
     run::text,
 };
 use crate::Value;
@@ -28,7 +28,7 @@ const ZERO_SECONDS: i64 = -62_135_596_800;
 
 const SECOND: i64 = 1_000_000_000;
 
-pub(super) static FUNCTIONS: &[Function] = &[
+pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
     function("date", (1, 3), date),
     function("duration", (1, 1), |values| {
         let text = text(&values[0])?;
@@ -186,24 +186,30 @@ pub(super) fn compare(one: &Value, other: &Value) -> Option<Ordering> {
 
 /// Applies an arithmetic operator. Returns `None` if it is not defined on times and durations for these operands.
 pub(super) fn calculate(
-    operator: Operator,
+    operator: BinaryOperator,
     left: &Value,
     right: &Value,
 ) -> Option<Result<Value, String>> {
     Some(match (operator, as_duration(left), as_duration(right)) {
-        (Operator::Plus, Some(one), Some(other)) => Ok(from_duration(one.wrapping_add(other))),
-        (Operator::Minus, Some(one), Some(other)) => Ok(from_duration(one.wrapping_sub(other))),
-        (Operator::Plus, None, Some(duration)) => add(&as_time(left)?, duration),
-        (Operator::Plus, Some(duration), None) => add(&as_time(right)?, duration),
-        (Operator::Minus, None, Some(duration)) => add(&as_time(left)?, duration.wrapping_neg()),
-        (Operator::Minus, None, None) => Ok(difference(
+        (BinaryOperator::Plus, Some(one), Some(other)) => {
+            Ok(from_duration(one.wrapping_add(other)))
+        }
+        (BinaryOperator::Minus, Some(one), Some(other)) => {
+            Ok(from_duration(one.wrapping_sub(other)))
+        }
+        (BinaryOperator::Plus, None, Some(duration)) => add(&as_time(left)?, duration),
+        (BinaryOperator::Plus, Some(duration), None) => add(&as_time(right)?, duration),
+        (BinaryOperator::Minus, None, Some(duration)) => {
+            add(&as_time(left)?, duration.wrapping_neg())
+        }
+        (BinaryOperator::Minus, None, None) => Ok(difference(
             as_time(left)?.timestamp(),
             as_time(right)?.timestamp(),
         )),
-        (Operator::Times, Some(duration), None) => {
+        (BinaryOperator::Times, Some(duration), None) => {
             Ok(from_duration(duration.wrapping_mul(right.as_i64()?)))
         }
-        (Operator::Times, None, Some(duration)) => {
+        (BinaryOperator::Times, None, Some(duration)) => {
             Ok(from_duration(duration.wrapping_mul(left.as_i64()?)))
         }
         _ => return None,

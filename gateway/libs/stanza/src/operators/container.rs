@@ -1,7 +1,7 @@
 //! The `container` operator, which parses Docker's JSON logs and the Container Runtime Interface
 //! (CRI) format.
 
-use crate::{Entry, EntryError, FILE_PATH, Field, Value};
+use crate::{EntryError, EntryField, FILE_PATH, LogEntry, Value};
 
 /// The attribute that holds the output stream, `stdout` or `stderr`.
 pub(crate) const STREAM: &str = "log.iostream";
@@ -11,14 +11,14 @@ pub(crate) const STREAM: &str = "log.iostream";
 const DOCKER_PART: usize = 16 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
+pub(crate) enum ContainerFormat {
     Docker,
     /// The format of containerd and CRI-O.
     Cri,
 }
 
 /// A parsed container log line.
-struct Line {
+struct ContainerLine {
     time: String,
     stream: String,
     tag: Option<String>,
@@ -29,22 +29,22 @@ struct Line {
     others: Vec<(String, Value)>,
 }
 
-pub(crate) struct Container {
-    pub(crate) format: Option<Format>,
-    pub(crate) from: Field,
+pub(crate) struct ContainerParser {
+    pub(crate) format: Option<ContainerFormat>,
+    pub(crate) from: EntryField,
     /// Whether to derive Kubernetes metadata from the file path.
     pub(crate) adds_metadata: bool,
 }
 
-impl Container {
-    pub(crate) fn parse(&self, entry: &mut Entry) -> Result<(), EntryError> {
+impl ContainerParser {
+    pub(crate) fn parse(&self, entry: &mut LogEntry) -> Result<(), EntryError> {
         let value = self.from.get(entry);
         let value = value.ok_or_else(|| EntryError::MissingInput(self.from.clone()))?;
         let text = value.as_str().ok_or_else(|| {
             EntryError::invalid(format!("{value} cannot be parsed as container logs"))
         })?;
         let is_docker = match self.format {
-            Some(format) => format == Format::Docker,
+            Some(format) => format == ContainerFormat::Docker,
             None => text.starts_with('{'),
         };
         let line = if is_docker {
@@ -83,11 +83,11 @@ fn time(text: &str) -> Result<i64, EntryError> {
 }
 
 /// `2024-04-13T07:59:37.5Z stdout F text`
-fn cri(text: &str) -> Option<Line> {
+fn cri(text: &str) -> Option<ContainerLine> {
     let (time, rest) = text.split_once(' ')?;
     let (stream, rest) = rest.split_once(' ')?;
     let (tag, text) = rest.split_once(' ').unwrap_or((rest, ""));
-    matches!(stream, "stdout" | "stderr").then(|| Line {
+    matches!(stream, "stdout" | "stderr").then(|| ContainerLine {
         // More tags may follow, separated by colons.
         goes_on: tag.split(':').next() == Some("P"),
         time: time.to_owned(),
@@ -99,7 +99,7 @@ fn cri(text: &str) -> Option<Line> {
 }
 
 /// `{"log": "text\n", "stream": "stdout", "time": "2024-04-13T07:59:37.5Z"}`
-fn docker(text: &str) -> Result<Line, EntryError> {
+fn docker(text: &str) -> Result<ContainerLine, EntryError> {
     let fields: Value = crate::parse_json(text).map_err(EntryError::DockerLine)?;
     let Value::Object(mut fields) = fields else {
         return Err(EntryError::invalid(
@@ -115,7 +115,7 @@ fn docker(text: &str) -> Result<Line, EntryError> {
     let (text, stream, time) = (field("log")?, field("stream")?, field("time")?);
     let goes_on = text.len() >= DOCKER_PART && !text.ends_with('\n');
     // The trailing newline stays, as in the Collector: recombine operators use it to find the end of a record.
-    Ok(Line {
+    Ok(ContainerLine {
         goes_on,
         time,
         stream,
@@ -127,7 +127,7 @@ fn docker(text: &str) -> Result<Line, EntryError> {
 
 /// Adds the metadata in the kubelet's log path,
 /// `/var/log/pods/NAMESPACE_POD_UID/CONTAINER/RESTARTS.log`.
-fn add_metadata(entry: &mut Entry) -> Result<(), EntryError> {
+fn add_metadata(entry: &mut LogEntry) -> Result<(), EntryError> {
     let path = entry.attributes.get(FILE_PATH).and_then(Value::as_str);
     let path = path.or(entry.path.as_deref()).unwrap_or_default();
     let found = metadata(path).ok_or_else(|| {

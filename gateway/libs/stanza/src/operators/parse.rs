@@ -3,44 +3,44 @@
 use ottl::{Compile, csv_fields, split_pairs};
 
 use super::{
-    container::{Container, Format},
+    container::{ContainerFormat, ContainerParser},
     severity::SeverityParser,
     time::TimeParser,
     uri,
 };
 use crate::{
-    Entry, EntryError, Field, Map, SettingError, Severity, Value,
+    EntryError, EntryField, LogEntry, Map, SettingError, Severity, Value,
     pipeline::Change,
-    settings::Settings,
-    syslog::{Message, Priority},
+    settings::OperatorSettings,
+    syslog::{SyslogMessage, SyslogPriority},
 };
 
 /// Parses a string into fields.
-type Parse = Box<dyn Fn(&str, &Entry) -> Result<Value, EntryError> + Send + Sync>;
+type Parse = Box<dyn Fn(&str, &LogEntry) -> Result<Value, EntryError> + Send + Sync>;
 
 /// Settings common to all parsers.
-struct Parser {
-    from: Field,
-    to: Field,
-    body: Option<Field>,
-    found: Parsed,
+struct ParserOperator {
+    from: EntryField,
+    to: EntryField,
+    body: Option<EntryField>,
+    found: EmbeddedParsers,
 }
 
 /// Parsers that run on the extracted fields.
 #[derive(Default)]
-struct Parsed {
+struct EmbeddedParsers {
     time: Option<TimeParser>,
     severity: Option<SeverityParser>,
     trace: Option<TraceParser>,
-    scope_name: Option<Field>,
+    scope_name: Option<EntryField>,
 }
 
-impl Parsed {
-    fn new(settings: &Settings<'_>) -> Result<Self, SettingError> {
+impl EmbeddedParsers {
+    fn new(settings: &OperatorSettings<'_>) -> Result<Self, SettingError> {
         fn inside<T>(
-            settings: &Settings<'_>,
+            settings: &OperatorSettings<'_>,
             name: &str,
-            read: impl FnOnce(&Settings<'_>) -> Result<T, SettingError>,
+            read: impl FnOnce(&OperatorSettings<'_>) -> Result<T, SettingError>,
         ) -> Result<Option<T>, SettingError> {
             let inside = settings.inside(name)?;
             let read = inside.map(|inside| read(&inside));
@@ -51,13 +51,13 @@ impl Parsed {
             severity: inside(settings, "severity", SeverityParser::new)?,
             trace: inside(settings, "trace", TraceParser::new)?,
             scope_name: inside(settings, "scope_name", |settings| {
-                Settings::required("parse_from", settings.field("parse_from", false)?)
+                OperatorSettings::required("parse_from", settings.field("parse_from", false)?)
             })?,
         })
     }
 
     /// Runs all embedded parsers and returns the first error.
-    fn find(&self, entry: &mut Entry) -> Result<(), EntryError> {
+    fn find(&self, entry: &mut LogEntry) -> Result<(), EntryError> {
         let time = self.time.as_ref().map_or(Ok(()), |time| time.parse(entry));
         let severity = self.severity.as_ref();
         let severity = severity.map_or(Ok(()), |severity| severity.parse(entry));
@@ -74,16 +74,18 @@ impl Parsed {
     }
 }
 
-fn parser(settings: &Settings<'_>, parse: Parse) -> Result<Change, SettingError> {
-    let parser = Parser {
-        from: settings.field("parse_from", false)?.unwrap_or(Field::BODY),
+fn parser(settings: &OperatorSettings<'_>, parse: Parse) -> Result<Change, SettingError> {
+    let parser = ParserOperator {
+        from: settings
+            .field("parse_from", false)?
+            .unwrap_or(EntryField::BODY),
         to: settings
             .field("parse_to", true)?
-            .unwrap_or(Field::ATTRIBUTES),
+            .unwrap_or(EntryField::ATTRIBUTES),
         body: settings.field("body", false)?,
-        found: Parsed::new(settings)?,
+        found: EmbeddedParsers::new(settings)?,
     };
-    if parser.body.is_some() && parser.to == Field::BODY {
+    if parser.body.is_some() && parser.to == EntryField::BODY {
         return Err(SettingError::invalid(
             "'parse_to: body' not allowed when 'body' is configured",
         ));
@@ -105,7 +107,7 @@ fn parser(settings: &Settings<'_>, parse: Parse) -> Result<Change, SettingError>
     }))
 }
 
-pub(crate) fn json(settings: &Settings<'_>) -> Result<Change, SettingError> {
+pub(crate) fn json(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
     let keeps_ints = settings.flag("parse_ints", false)?;
     parser(
         settings,
@@ -136,7 +138,7 @@ fn make_doubles(value: &mut Value) {
     }
 }
 
-pub(crate) fn json_array(settings: &Settings<'_>) -> Result<Change, SettingError> {
+pub(crate) fn json_array(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
     let header = settings.text("header")?.filter(|header| !header.is_empty());
     let header =
         header.map(|header| -> Vec<String> { header.split(',').map(str::to_owned).collect() });
@@ -172,9 +174,12 @@ fn named(names: &[String], values: Vec<Value>) -> Result<Value, EntryError> {
     }
 }
 
-pub(crate) fn regex(settings: &Settings<'_>, compile: Compile) -> Result<Change, SettingError> {
+pub(crate) fn regex(
+    settings: &OperatorSettings<'_>,
+    compile: Compile,
+) -> Result<Change, SettingError> {
     let source = settings.text("regex")?.filter(|source| !source.is_empty());
-    let pattern = compile(Settings::required("regex", source)?)?;
+    let pattern = compile(OperatorSettings::required("regex", source)?)?;
     // The `cache` setting has no effect, because matching is fast enough without one.
     settings.value("cache");
     let names = pattern.capture_names().enumerate();
@@ -201,7 +206,7 @@ pub(crate) fn regex(settings: &Settings<'_>, compile: Compile) -> Result<Change,
     )
 }
 
-pub(crate) fn csv(settings: &Settings<'_>) -> Result<Change, SettingError> {
+pub(crate) fn csv(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
     let letter = |name: &str, default: char| -> Result<char, SettingError> {
         let text = settings.text(name)?.unwrap_or_default();
         let mut letters = text.chars();
@@ -266,7 +271,7 @@ pub(crate) fn csv(settings: &Settings<'_>) -> Result<Change, SettingError> {
     )
 }
 
-pub(crate) fn key_value(settings: &Settings<'_>) -> Result<Change, SettingError> {
+pub(crate) fn key_value(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
     let text = |name, default: &str| -> Result<String, SettingError> {
         let text = settings.text(name)?.filter(|text| !text.is_empty());
         Ok(text.unwrap_or(default).to_owned())
@@ -303,15 +308,15 @@ pub(crate) fn key_value(settings: &Settings<'_>) -> Result<Change, SettingError>
     )
 }
 
-pub(crate) fn uri(settings: &Settings<'_>) -> Result<Change, SettingError> {
+pub(crate) fn uri(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
     parser(settings, Box::new(|text, _| uri::parse(text)))
 }
 
-pub(crate) fn container(settings: &Settings<'_>) -> Result<Change, SettingError> {
+pub(crate) fn container(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
     let format = match settings.text("format")?.unwrap_or_default() {
         "" => None,
-        "docker" => Some(Format::Docker),
-        "crio" | "containerd" => Some(Format::Cri),
+        "docker" => Some(ContainerFormat::Docker),
+        "crio" | "containerd" => Some(ContainerFormat::Cri),
         _ => {
             return Err(SettingError::invalid(
                 "operator config has an invalid 'format' field: use one of 'docker', 'crio', 'containerd'",
@@ -320,39 +325,41 @@ pub(crate) fn container(settings: &Settings<'_>) -> Result<Change, SettingError>
     };
     let to = settings
         .field("parse_to", true)?
-        .unwrap_or(Field::ATTRIBUTES);
-    if to != Field::ATTRIBUTES {
+        .unwrap_or(EntryField::ATTRIBUTES);
+    if to != EntryField::ATTRIBUTES {
         return Err(SettingError::invalid("'parse_to' can only be attributes"));
     }
     settings.value("cache");
-    let container = Container {
+    let container = ContainerParser {
         format,
-        from: settings.field("parse_from", false)?.unwrap_or(Field::BODY),
+        from: settings
+            .field("parse_from", false)?
+            .unwrap_or(EntryField::BODY),
         adds_metadata: settings.flag("add_metadata_from_filepath", true)?,
     };
-    let found = Parsed::new(settings)?;
+    let found = EmbeddedParsers::new(settings)?;
     Ok(Box::new(move |entry| {
         let parsed = container.parse(entry);
         found.find(entry).and(parsed)
     }))
 }
 
-pub(crate) fn time(settings: &Settings<'_>) -> Result<Change, SettingError> {
+pub(crate) fn time(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
     let time = TimeParser::new(settings)?;
     Ok(Box::new(move |entry| time.parse(entry)))
 }
 
-pub(crate) fn severity(settings: &Settings<'_>) -> Result<Change, SettingError> {
+pub(crate) fn severity(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
     let severity = SeverityParser::new(settings)?;
     Ok(Box::new(move |entry| severity.parse(entry)))
 }
 
-pub(crate) fn scope_name(settings: &Settings<'_>) -> Result<Change, SettingError> {
-    let field = Settings::required("parse_from", settings.field("parse_from", false)?)?;
+pub(crate) fn scope_name(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
+    let field = OperatorSettings::required("parse_from", settings.field("parse_from", false)?)?;
     Ok(Box::new(move |entry| set_scope_name(&field, entry)))
 }
 
-fn set_scope_name(field: &Field, entry: &mut Entry) -> Result<(), EntryError> {
+fn set_scope_name(field: &EntryField, entry: &mut LogEntry) -> Result<(), EntryError> {
     let value = field
         .get(entry)
         .ok_or_else(|| EntryError::MissingInput(field.clone()))?;
@@ -363,24 +370,24 @@ fn set_scope_name(field: &Field, entry: &mut Entry) -> Result<(), EntryError> {
     Ok(())
 }
 
-pub(crate) fn trace(settings: &Settings<'_>) -> Result<Change, SettingError> {
+pub(crate) fn trace(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
     let trace = TraceParser::new(settings)?;
     Ok(Box::new(move |entry| trace.parse(entry)))
 }
 
 /// Parses the trace ID, span ID and trace flags.
-struct TraceParser([Field; 3]);
+struct TraceParser([EntryField; 3]);
 
 impl TraceParser {
-    fn new(settings: &Settings<'_>) -> Result<Self, SettingError> {
-        let field = |name: &str| -> Result<Field, SettingError> {
+    fn new(settings: &OperatorSettings<'_>) -> Result<Self, SettingError> {
+        let field = |name: &str| -> Result<EntryField, SettingError> {
             let given = match settings.inside(name)? {
                 Some(inside) => inside.field("parse_from", false)?,
                 None => None,
             };
             match given {
                 Some(field) => Ok(field),
-                None => Field::new(&format!("body.{name}"), false)
+                None => EntryField::new(&format!("body.{name}"), false)
                     .map_err(|error| SettingError::field(name, error)),
             }
         };
@@ -391,8 +398,8 @@ impl TraceParser {
         ]))
     }
 
-    fn parse(&self, entry: &mut Entry) -> Result<(), EntryError> {
-        let read = |field: &Field| -> Result<Vec<u8>, EntryError> {
+    fn parse(&self, entry: &mut LogEntry) -> Result<(), EntryError> {
+        let read = |field: &EntryField| -> Result<Vec<u8>, EntryError> {
             match field.get(entry) {
                 None => Ok(Vec::new()),
                 Some(Value::String(text)) => hexadecimal(text),
@@ -443,13 +450,13 @@ const SYSLOG_SEVERITIES: [(u8, &str); 8] = [
 
 /// Settings of `syslog_parser`.
 #[derive(Clone, Debug)]
-struct Syslog {
+struct SyslogParser {
     is_rfc5424: bool,
     zone: jiff::tz::TimeZone,
     may_skip_priority: bool,
 }
 
-pub(crate) fn syslog(settings: &Settings<'_>) -> Result<Change, SettingError> {
+pub(crate) fn syslog(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
     let protocol = settings
         .text("protocol")?
         .unwrap_or_default()
@@ -487,17 +494,19 @@ pub(crate) fn syslog(settings: &Settings<'_>) -> Result<Change, SettingError> {
     }
     let location = settings.text("location")?.filter(|name| !name.is_empty());
     let location = location.unwrap_or("UTC");
-    let syslog = Syslog {
+    let syslog = SyslogParser {
         is_rfc5424,
         zone: jiff::tz::TimeZone::get(location)
             .map_err(|_| SettingError::invalid(format!("failed to load location {location}")))?,
         may_skip_priority: settings.flag("allow_skip_pri_header", false)?,
     };
-    let from = settings.field("parse_from", false)?.unwrap_or(Field::BODY);
+    let from = settings
+        .field("parse_from", false)?
+        .unwrap_or(EntryField::BODY);
     let to = settings
         .field("parse_to", true)?
-        .unwrap_or(Field::ATTRIBUTES);
-    let found = Parsed::new(settings)?;
+        .unwrap_or(EntryField::ATTRIBUTES);
+    let found = EmbeddedParsers::new(settings)?;
     Ok(Box::new(move |entry| {
         let value = from
             .get(entry)
@@ -511,7 +520,7 @@ pub(crate) fn syslog(settings: &Settings<'_>) -> Result<Change, SettingError> {
             _ => text,
         };
         let text = text.trim_end_matches(['\r', '\n', '\0']).to_owned();
-        let message = Message::read(&text, None);
+        let message = SyslogMessage::read(&text, None);
         syslog.check(&message)?;
         let fields = fields(&message, syslog.is_rfc5424);
         to.set(entry, fields);
@@ -528,9 +537,9 @@ pub(crate) fn syslog(settings: &Settings<'_>) -> Result<Change, SettingError> {
     }))
 }
 
-impl Syslog {
+impl SyslogParser {
     /// A message that follows the other RFC is accepted too.
-    fn check(&self, message: &Message<'_>) -> Result<(), EntryError> {
+    fn check(&self, message: &SyslogMessage<'_>) -> Result<(), EntryError> {
         match message.priority {
             None if !self.may_skip_priority => Err(EntryError::invalid(
                 "expecting a priority value within angle brackets",
@@ -543,7 +552,7 @@ impl Syslog {
     }
 }
 
-fn fields(message: &Message<'_>, is_rfc5424: bool) -> Value {
+fn fields(message: &SyslogMessage<'_>, is_rfc5424: bool) -> Value {
     let mut fields = Map::new();
     for (name, value) in [
         ("hostname", message.hostname),
@@ -557,7 +566,10 @@ fn fields(message: &Message<'_>, is_rfc5424: bool) -> Value {
         }
     }
     if let Some(priority) = message.priority {
-        fields.insert("priority".to_owned(), Priority::number(priority).into());
+        fields.insert(
+            "priority".to_owned(),
+            SyslogPriority::number(priority).into(),
+        );
         fields.insert("facility".to_owned(), priority.facility_number().into());
         fields.insert("facility_text".to_owned(), priority.facility().into());
     }

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use super::container::STREAM;
 use crate::{
-    Entry, EntryError, Field, Value,
+    EntryError, EntryField, LogEntry, Value,
     expression::Expression,
-    pipeline::{Pipeline, State},
+    pipeline::{OperatorPipeline, PipelineState},
 };
 
 /// The source of entries that lack a source identifier.
 const DEFAULT_SOURCE: &str = "";
 
 /// How the boundaries of a combined entry are detected.
-pub(crate) enum Rule {
+pub(crate) enum BoundaryRule {
     /// The expression matches the first part.
     First(Expression),
     /// The expression matches the last part.
@@ -23,12 +23,12 @@ pub(crate) enum Rule {
     Marked,
 }
 
-pub(crate) struct Recombine {
-    pub(crate) rule: Rule,
-    pub(crate) field: Field,
+pub(crate) struct RecombineOperator {
+    pub(crate) rule: BoundaryRule,
+    pub(crate) field: EntryField,
     /// The separator between parts.
     pub(crate) between: String,
-    pub(crate) source: Field,
+    pub(crate) source: EntryField,
     /// Whether the other fields come from the last part instead of the first.
     pub(crate) keeps_newest: bool,
     /// Maximum number of parts, or 0 for no limit.
@@ -46,12 +46,12 @@ pub(crate) struct Recombine {
 #[derive(Debug, thiserror::Error)]
 #[error("{source}")]
 pub(crate) struct RecombineError {
-    pub(crate) entry: Box<Entry>,
+    pub(crate) entry: Box<LogEntry>,
     pub(crate) source: EntryError,
 }
 
 impl RecombineError {
-    fn new(entry: Entry, source: EntryError) -> Self {
+    fn new(entry: LogEntry, source: EntryError) -> Self {
         Self {
             entry: Box::new(entry),
             source,
@@ -61,9 +61,9 @@ impl RecombineError {
 
 /// An incomplete combined entry.
 #[derive(Debug)]
-pub(crate) struct Batch {
-    entry: Entry,
-    field: Field,
+pub(crate) struct PendingBatch {
+    entry: LogEntry,
+    field: EntryField,
     text: String,
     parts: usize,
     since: i64,
@@ -71,12 +71,12 @@ pub(crate) struct Batch {
     first_line: u64,
 }
 
-impl Batch {
+impl PendingBatch {
     pub(crate) fn first_line(&self) -> u64 {
         self.first_line
     }
 
-    pub(crate) fn entry(mut self) -> Entry {
+    pub(crate) fn entry(mut self) -> LogEntry {
         let last = self.entry.lines.1;
         self.entry.lines = (self.first_line, last);
         self.field.set(&mut self.entry, self.text.into());
@@ -84,24 +84,24 @@ impl Batch {
     }
 }
 
-impl Recombine {
-    pub(crate) fn is_expired(&self, batch: &Batch, now: i64) -> bool {
+impl RecombineOperator {
+    pub(crate) fn is_expired(&self, batch: &PendingBatch, now: i64) -> bool {
         let waited = now.saturating_sub(batch.since);
         u128::from(waited.unsigned_abs()) >= self.patience.as_nanos()
     }
 
     /// Buffers an entry until its combined entry is complete.
-    pub(crate) fn take(
+    pub(crate) fn add_entry(
         &self,
-        pipeline: &Pipeline,
+        pipeline: &OperatorPipeline,
         place: usize,
-        entry: Entry,
-        state: &mut State,
+        entry: LogEntry,
+        state: &mut PipelineState,
     ) -> Result<(), RecombineError> {
         let (is_first, is_last) = match &self.rule {
-            Rule::First(condition) => (condition.is_true(&entry), Ok(false)),
-            Rule::Last(condition) => (Ok(false), condition.is_true(&entry)),
-            Rule::Marked => match entry.goes_on {
+            BoundaryRule::First(condition) => (condition.is_true(&entry), Ok(false)),
+            BoundaryRule::Last(condition) => (Ok(false), condition.is_true(&entry)),
+            BoundaryRule::Marked => match entry.goes_on {
                 Some(goes_on) => (Ok(false), Ok(!goes_on)),
                 // Not a container log line.
                 None => {
@@ -123,7 +123,7 @@ impl Recombine {
         let text = text.to_owned();
         let source = self.source.get(&entry).and_then(Value::as_str);
         let mut key = (place, source.unwrap_or(DEFAULT_SOURCE).to_owned());
-        if let (Rule::Marked, Some(stream)) = (&self.rule, entry.attributes.get(STREAM)) {
+        if let (BoundaryRule::Marked, Some(stream)) = (&self.rule, entry.attributes.get(STREAM)) {
             // A container may write to one stream while a line on the other is incomplete.
             key.1 += &format!("\0{stream}");
         }
@@ -147,7 +147,7 @@ impl Recombine {
             }
             None => {
                 self.flush_if_full(pipeline, place, state);
-                Batch {
+                PendingBatch {
                     field: self.field.clone(),
                     text,
                     parts: 1,
@@ -173,7 +173,7 @@ impl Recombine {
     }
 
     /// Flushes all batches if there are too many sources.
-    fn flush_if_full(&self, pipeline: &Pipeline, place: usize, state: &mut State) {
+    fn flush_if_full(&self, pipeline: &OperatorPipeline, place: usize, state: &mut PipelineState) {
         let range = (place, String::new())..(place + 1, String::new());
         if state.held.len() < self.sources_max
             || state.held.range(range.clone()).count() < self.sources_max

@@ -2,10 +2,12 @@
 
 use std::collections::HashMap;
 
-use crate::{Entry, EntryError, Field, SettingError, Severity, Value, settings::Settings};
+use crate::{
+    EntryError, EntryField, LogEntry, SettingError, Severity, Value, settings::OperatorSettings,
+};
 
 pub(crate) struct SeverityParser {
-    from: Field,
+    from: EntryField,
     names: HashMap<String, Severity>,
     /// Whether the severity text is replaced with the standard name.
     overwrites_text: bool,
@@ -15,8 +17,8 @@ pub(crate) struct SeverityParser {
 const DEFAULT_MAPPING: [(&str, &str); 2] = [("warning", "warn"), ("err", "error")];
 
 impl SeverityParser {
-    pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, SettingError> {
-        let from = Settings::required("parse_from", settings.field("parse_from", false)?)?;
+    pub(crate) fn new(settings: &OperatorSettings<'_>) -> Result<Self, SettingError> {
+        let from = OperatorSettings::required("parse_from", settings.field("parse_from", false)?)?;
         let preset = settings.text("preset")?.unwrap_or("default");
         let mut names = HashMap::new();
         let all = (1..=24).map(Severity);
@@ -60,7 +62,7 @@ impl SeverityParser {
         })
     }
 
-    pub(crate) fn parse(&self, entry: &mut Entry) -> Result<(), EntryError> {
+    pub(crate) fn parse(&self, entry: &mut LogEntry) -> Result<(), EntryError> {
         let value = self
             .from
             .get(entry)

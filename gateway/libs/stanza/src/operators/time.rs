@@ -3,27 +3,27 @@
 use jiff::tz::TimeZone;
 use ottl::TimeFormat;
 
-use crate::{Entry, EntryError, Field, SettingError, Value, settings::Settings};
+use crate::{EntryError, EntryField, LogEntry, SettingError, Value, settings::OperatorSettings};
 
 pub(crate) struct TimeParser {
-    from: Field,
-    layout: Layout,
+    from: EntryField,
+    layout: TimeLayout,
 }
 
-enum Layout {
+enum TimeLayout {
     Written(TimeFormat, TimeZone),
     /// A Unix time. Holds the unit of the integer part and of the fractional part, in nanoseconds.
     Epoch(i64, Option<i64>),
 }
 
 impl TimeParser {
-    pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, SettingError> {
-        let from = Settings::required("parse_from", settings.field("parse_from", false)?)?;
+    pub(crate) fn new(settings: &OperatorSettings<'_>) -> Result<Self, SettingError> {
+        let from = OperatorSettings::required("parse_from", settings.field("parse_from", false)?)?;
         let kind = settings.text("layout_type")?.unwrap_or("strptime");
         let layout = settings.text("layout")?.filter(|layout| !layout.is_empty());
-        let layout = Settings::required("layout", layout)?;
+        let layout = OperatorSettings::required("layout", layout)?;
         let location = settings.text("location")?.unwrap_or_default();
-        let written = |format, is_utc: bool| -> Result<Layout, SettingError> {
+        let written = |format, is_utc: bool| -> Result<TimeLayout, SettingError> {
             let zone = match location {
                 "" if is_utc => TimeZone::UTC,
                 "" | "Local" => TimeZone::system(),
@@ -33,7 +33,7 @@ impl TimeParser {
                     ))
                 })?,
             };
-            Ok(Layout::Written(format, zone))
+            Ok(TimeLayout::Written(format, zone))
         };
         let layout = match kind {
             "strptime" => {
@@ -42,13 +42,13 @@ impl TimeParser {
             }
             "gotime" => written(TimeFormat::from_go_layout(layout), layout.ends_with('Z'))?,
             "epoch" => match layout {
-                "s" => Layout::Epoch(1_000_000_000, None),
-                "ms" => Layout::Epoch(1_000_000, None),
-                "us" => Layout::Epoch(1000, None),
-                "ns" => Layout::Epoch(1, None),
-                "s.ms" => Layout::Epoch(1_000_000_000, Some(1_000_000)),
-                "s.us" => Layout::Epoch(1_000_000_000, Some(1000)),
-                "s.ns" => Layout::Epoch(1_000_000_000, Some(1)),
+                "s" => TimeLayout::Epoch(1_000_000_000, None),
+                "ms" => TimeLayout::Epoch(1_000_000, None),
+                "us" => TimeLayout::Epoch(1000, None),
+                "ns" => TimeLayout::Epoch(1, None),
+                "s.ms" => TimeLayout::Epoch(1_000_000_000, Some(1_000_000)),
+                "s.us" => TimeLayout::Epoch(1_000_000_000, Some(1000)),
+                "s.ns" => TimeLayout::Epoch(1_000_000_000, Some(1)),
                 _ => {
                     return Err(SettingError::invalid(
                         "invalid 'layout' for 'epoch' type: specify 's', 'ms', 'us', 'ns', 's.ms', 's.us', or \
@@ -65,13 +65,13 @@ impl TimeParser {
         Ok(Self { from, layout })
     }
 
-    pub(crate) fn parse(&self, entry: &mut Entry) -> Result<(), EntryError> {
+    pub(crate) fn parse(&self, entry: &mut LogEntry) -> Result<(), EntryError> {
         let value = self
             .from
             .get(entry)
             .ok_or_else(|| EntryError::MissingInput(self.from.clone()))?;
         let time = match &self.layout {
-            Layout::Written(format, zone) => match value {
+            TimeLayout::Written(format, zone) => match value {
                 Value::String(text) => format.nanoseconds(text, zone)?,
                 other => {
                     return Err(EntryError::invalid(format!(
@@ -79,7 +79,7 @@ impl TimeParser {
                     )));
                 }
             },
-            Layout::Epoch(unit, part) => epoch(value, *unit, *part).ok_or_else(|| {
+            TimeLayout::Epoch(unit, part) => epoch(value, *unit, *part).ok_or_else(|| {
                 EntryError::invalid(format!("invalid value {value} for its layout"))
             })?,
         };

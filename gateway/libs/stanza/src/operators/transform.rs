@@ -3,16 +3,19 @@
 use ottl::Compile;
 
 use crate::{
-    Entry, EntryError, Field, Map, SettingError, Value, expression::Expression, field::Root,
-    pipeline::Change, settings::Settings,
+    EntryError, EntryField, LogEntry, Map, SettingError, Value, expression::Expression,
+    field::FieldRoot, pipeline::Change, settings::OperatorSettings,
 };
 
 /// ANSI control sequences, which set colors and move the cursor.
 const CONTROL_SEQUENCES: &str = r"\x1B\[[\x30-\x3F]*[\x20-\x2F]*[\x40-\x7E]";
 
-pub(crate) fn add(settings: &Settings<'_>, compile: Compile) -> Result<Change, SettingError> {
-    let field = Settings::required("field", settings.field("field", true)?)?;
-    let value = Settings::required("value", settings.value("value"))?;
+pub(crate) fn add(
+    settings: &OperatorSettings<'_>,
+    compile: Compile,
+) -> Result<Change, SettingError> {
+    let field = OperatorSettings::required("field", settings.field("field", true)?)?;
+    let value = OperatorSettings::required("value", settings.value("value"))?;
     let expression = value
         .as_str()
         .and_then(|text| text.strip_prefix("EXPR(")?.strip_suffix(')'));
@@ -32,9 +35,9 @@ pub(crate) fn add(settings: &Settings<'_>, compile: Compile) -> Result<Change, S
 }
 
 /// Implements `copy`, and `move`, which also removes the source.
-pub(crate) fn copy(settings: &Settings<'_>, moves: bool) -> Result<Change, SettingError> {
-    let from = Settings::required("from", settings.field("from", true)?)?;
-    let to = Settings::required("to", settings.field("to", true)?)?;
+pub(crate) fn copy(settings: &OperatorSettings<'_>, moves: bool) -> Result<Change, SettingError> {
+    let from = OperatorSettings::required("from", settings.field("from", true)?)?;
+    let to = OperatorSettings::required("to", settings.field("to", true)?)?;
     Ok(Box::new(move |entry| {
         let value = if moves {
             from.take(entry)
@@ -49,8 +52,8 @@ pub(crate) fn copy(settings: &Settings<'_>, moves: bool) -> Result<Change, Setti
     }))
 }
 
-pub(crate) fn remove(settings: &Settings<'_>) -> Result<Change, SettingError> {
-    let field = Settings::required("field", settings.field("field", true)?)?;
+pub(crate) fn remove(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
+    let field = OperatorSettings::required("field", settings.field("field", true)?)?;
     Ok(Box::new(move |entry| {
         field
             .take(entry)
@@ -59,11 +62,12 @@ pub(crate) fn remove(settings: &Settings<'_>) -> Result<Change, SettingError> {
     }))
 }
 
-pub(crate) fn retain(settings: &Settings<'_>) -> Result<Change, SettingError> {
-    let fields = settings.texts("fields")?.into_iter();
-    let fields = fields
-        .map(|text| Field::new(text, true).map_err(|error| SettingError::field("fields", error)));
-    let fields: Vec<Field> = fields.collect::<Result<_, _>>()?;
+pub(crate) fn retain(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
+    let fields = settings.strings("fields")?.into_iter();
+    let fields = fields.map(|text| {
+        EntryField::new(text, true).map_err(|error| SettingError::field("fields", error))
+    });
+    let fields: Vec<EntryField> = fields.collect::<Result<_, _>>()?;
     if fields.is_empty() {
         return Err(SettingError::invalid("retain: 'fields' is empty"));
     }
@@ -73,9 +77,9 @@ pub(crate) fn retain(settings: &Settings<'_>) -> Result<Change, SettingError> {
             .filter_map(|field| Some((field, field.get(entry)?.clone())))
             .collect();
         // The body, attributes or resource is left unchanged if none of its fields is listed.
-        for root in [Root::Body, Root::Attributes, Root::Resource] {
+        for root in [FieldRoot::Body, FieldRoot::Attributes, FieldRoot::Resource] {
             if fields.iter().any(|field| field.root == root) {
-                let all = Field {
+                let all = EntryField {
                     root,
                     keys: Vec::new(),
                 };
@@ -89,8 +93,8 @@ pub(crate) fn retain(settings: &Settings<'_>) -> Result<Change, SettingError> {
     }))
 }
 
-pub(crate) fn flatten(settings: &Settings<'_>) -> Result<Change, SettingError> {
-    let field = Settings::required("field", settings.field("field", false)?)?;
+pub(crate) fn flatten(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
+    let field = OperatorSettings::required("field", settings.field("field", false)?)?;
     if field.keys.is_empty() {
         return Err(SettingError::invalid("field cannot be a root"));
     }
@@ -109,10 +113,10 @@ pub(crate) fn flatten(settings: &Settings<'_>) -> Result<Change, SettingError> {
     }))
 }
 
-pub(crate) fn assign_keys(settings: &Settings<'_>) -> Result<Change, SettingError> {
-    let field = Settings::required("field", settings.field("field", true)?)?;
+pub(crate) fn assign_keys(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
+    let field = OperatorSettings::required("field", settings.field("field", true)?)?;
     let keys: Vec<String> = settings
-        .texts("keys")?
+        .strings("keys")?
         .into_iter()
         .map(str::to_owned)
         .collect();
@@ -146,10 +150,10 @@ pub(crate) fn assign_keys(settings: &Settings<'_>) -> Result<Change, SettingErro
 
 /// Builds an operator that rewrites a string field.
 fn rewrite(
-    field: Field,
+    field: EntryField,
     rewrite: impl Fn(&str) -> Result<String, EntryError> + Send + Sync + 'static,
 ) -> Change {
-    Box::new(move |entry: &mut Entry| {
+    Box::new(move |entry: &mut LogEntry| {
         let value = field
             .get(entry)
             .ok_or_else(|| EntryError::MissingField(field.clone()))?;
@@ -163,10 +167,10 @@ fn rewrite(
 }
 
 pub(crate) fn regex_replace(
-    settings: &Settings<'_>,
+    settings: &OperatorSettings<'_>,
     compile: Compile,
 ) -> Result<Change, SettingError> {
-    let field = Settings::required("field", settings.field("field", false)?)?;
+    let field = OperatorSettings::required("field", settings.field("field", false)?)?;
     let replacement = settings
         .text("replace_with")?
         .unwrap_or_default()
@@ -196,8 +200,8 @@ pub(crate) fn regex_replace(
 }
 
 /// Unquotes a string like Go's `strconv.Unquote`.
-pub(crate) fn unquote(settings: &Settings<'_>) -> Result<Change, SettingError> {
-    let field = Settings::required("field", settings.field("field", false)?)?;
+pub(crate) fn unquote(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
+    let field = OperatorSettings::required("field", settings.field("field", false)?)?;
     Ok(rewrite(field, |text| {
         let wrong = || EntryError::invalid(format!("{text:?} is not quoted"));
         if let Some(inside) = text

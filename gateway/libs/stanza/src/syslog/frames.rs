@@ -18,7 +18,7 @@ const BEGINNING: usize = 40;
 
 /// Framing settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Framing {
+pub struct FramingConfig {
     /// The byte that, besides NUL, ends a message without a length prefix.
     pub end: u8,
     /// Whether every line is a message. Otherwise, lines that do not start a message continue the
@@ -32,8 +32,8 @@ pub struct Framing {
 
 /// Buffers received bytes and splits them into messages.
 #[derive(Debug)]
-pub struct Frames {
-    framing: Framing,
+pub struct FrameDecoder {
+    framing: FramingConfig,
     buffer: Vec<u8>,
     /// Offset of the next message.
     start: usize,
@@ -68,10 +68,10 @@ enum LengthPrefix {
     Open,
 }
 
-impl Frames {
+impl FrameDecoder {
     /// Creates an empty buffer.
     #[must_use]
-    pub fn new(framing: Framing) -> Self {
+    pub fn new(framing: FramingConfig) -> Self {
         Self {
             framing,
             buffer: Vec::new(),
@@ -94,7 +94,7 @@ impl Frames {
         self.may_go_on
     }
 
-    /// Whether the message that [`Frames::next`] just returned had a length prefix.
+    /// Whether the message that [`FrameDecoder::next`] just returned had a length prefix.
     pub fn is_octet_counted(&self) -> bool {
         self.is_counting
     }
@@ -104,7 +104,7 @@ impl Frames {
         self.cut.take()
     }
 
-    /// Frees consumed bytes. Call it when [`Frames::next`] returns `None`.
+    /// Frees consumed bytes. Call it when [`FrameDecoder::next`] returns `None`.
     pub fn compact(&mut self) {
         self.buffer.drain(..self.start);
         self.looked = self.looked.saturating_sub(self.start);
@@ -281,7 +281,7 @@ fn priority(bytes: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    const FRAMING: Framing = Framing {
+    const FRAMING: FramingConfig = FramingConfig {
         end: b'\n',
         is_raw: false,
         is_datagram: false,
@@ -289,8 +289,8 @@ mod tests {
     };
 
     /// Splits `bytes` into messages, feeding them in chunks of `size`.
-    fn read(framing: Framing, bytes: &[u8], size: usize) -> Vec<String> {
-        let mut frames = Frames::new(framing);
+    fn read(framing: FramingConfig, bytes: &[u8], size: usize) -> Vec<String> {
+        let mut frames = FrameDecoder::new(framing);
         let mut found = Vec::new();
         let shown = |frame: &[u8]| String::from_utf8_lossy(frame).into_owned();
         for piece in bytes.chunks(size) {
@@ -345,7 +345,7 @@ mod tests {
         }
         // Ten digits are not a length.
         assert_eq!(read(FRAMING, b"1234567890 <1>a\n", 99), ["1234567890 <1>a"]);
-        let datagram = Framing {
+        let datagram = FramingConfig {
             is_datagram: true,
             ..FRAMING
         };
@@ -359,7 +359,7 @@ mod tests {
             ("21 <1>456789012345678901", Some(20)),
             ("<1>456789012345678901\n", None),
         ] {
-            let mut frames = Frames::new(FRAMING);
+            let mut frames = FrameDecoder::new(FRAMING);
             frames.buffer().extend_from_slice(bytes.as_bytes());
             assert!(frames.next(false).is_some(), "{bytes:?}");
             assert_eq!(frames.take_cut(), expected, "{bytes:?}");
@@ -369,7 +369,7 @@ mod tests {
 
     #[test]
     fn raw_framing_is_detected_per_message() {
-        let raw = Framing {
+        let raw = FramingConfig {
             is_raw: true,
             ..FRAMING
         };
@@ -378,7 +378,7 @@ mod tests {
             read(raw, mixed, 99),
             ["CEF:0|a", "CEF:1", "2026-01-01 b", "<1>c"]
         );
-        let nul = Framing { end: 0, ..raw };
+        let nul = FramingConfig { end: 0, ..raw };
         assert_eq!(read(nul, b"a\nb\0c\0", 99), ["a\nb", "c"]);
     }
 

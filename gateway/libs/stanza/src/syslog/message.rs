@@ -32,9 +32,9 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// A parsed message. Missing fields are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Message<'t> {
+pub struct SyslogMessage<'t> {
     /// The severity and facility.
-    pub priority: Option<Priority>,
+    pub priority: Option<SyslogPriority>,
     /// The timestamp.
     pub time: Option<SyslogTime>,
     /// The RFC 5424 version.
@@ -61,11 +61,11 @@ pub struct Message<'t> {
 
 /// A syslog priority, which combines a severity and a facility.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Priority(u8);
+pub struct SyslogPriority(u8);
 
 /// The fields that a Cisco device is configured to put before the timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Cisco {
+pub struct CiscoOptions {
     /// The counter of messages sent to this destination.
     pub message_counter: bool,
     /// The counter of all messages.
@@ -74,7 +74,7 @@ pub struct Cisco {
     pub hostname: bool,
 }
 
-impl Priority {
+impl SyslogPriority {
     /// The priority value.
     #[must_use]
     pub fn number(self) -> u8 {
@@ -115,12 +115,12 @@ impl Priority {
     }
 }
 
-impl<'t> Message<'t> {
+impl<'t> SyslogMessage<'t> {
     /// Parses a message in whichever format fits it better.
     #[must_use]
-    pub fn read(text: &'t str, cisco: Option<Cisco>) -> Self {
+    pub fn read(text: &'t str, cisco: Option<CiscoOptions>) -> Self {
         let text = text.trim_start_matches([BYTE_ORDER_MARK, ' ']);
-        let (priority, rest) = match Priority::split(text) {
+        let (priority, rest) = match SyslogPriority::split(text) {
             Some((priority, rest)) => (Some(priority), rest),
             None => (None, text),
         };
@@ -186,7 +186,7 @@ impl<'t> Message<'t> {
     }
 
     /// Parses the part after the priority as RFC 3164 or a vendor variant.
-    fn rfc3164(&mut self, text: &'t str, cisco: Option<Cisco>) {
+    fn rfc3164(&mut self, text: &'t str, cisco: Option<CiscoOptions>) {
         let rest = match cisco.map(|cisco| self.cisco(text, cisco)) {
             Some(Some(rest)) => rest,
             _ => text,
@@ -242,7 +242,7 @@ impl<'t> Message<'t> {
     /// Extracts only the optional priority from a line in any format.
     #[must_use]
     pub fn raw(text: &'t str) -> Self {
-        let (priority, rest) = match Priority::split(text) {
+        let (priority, rest) = match SyslogPriority::split(text) {
             Some((priority, rest)) => (Some(priority), rest),
             None => (None, text),
         };
@@ -254,7 +254,7 @@ impl<'t> Message<'t> {
     }
 
     /// Consumes the configured Cisco fields before the timestamp, and returns the rest.
-    fn cisco(&mut self, mut rest: &'t str, cisco: Cisco) -> Option<&'t str> {
+    fn cisco(&mut self, mut rest: &'t str, cisco: CiscoOptions) -> Option<&'t str> {
         let mut next = || {
             let (part, behind) = rest.split_once(':')?;
             rest = behind.trim_start_matches(' ');
@@ -397,8 +397,8 @@ mod tests {
     use super::*;
 
     /// The host, application, process ID, message ID and text.
-    fn parts<'t>(message: &Message<'t>) -> [&'t str; 5] {
-        let Message {
+    fn parts<'t>(message: &SyslogMessage<'t>) -> [&'t str; 5] {
+        let SyslogMessage {
             hostname,
             app_name,
             proc_id,
@@ -409,7 +409,7 @@ mod tests {
         [hostname, app_name, proc_id, msg_id, text]
     }
 
-    fn time(message: &Message<'_>) -> Option<String> {
+    fn time(message: &SyslogMessage<'_>) -> Option<String> {
         let now = "2026-01-15T12:00:00Z".parse().ok();
         let time = message.time?.time(now)?;
         Some(
@@ -423,7 +423,7 @@ mod tests {
     fn rfc5424_messages_are_parsed() {
         let text = "<165>1 2025-12-18T00:33:00.123456Z web01 nginx 12 ID47 \
                     [audit@123 id=\"4\\\"5\\]\" x=\"\"][b] \u{feff}Login [failed]";
-        let message = Message::read(text, None);
+        let message = SyslogMessage::read(text, None);
         assert_eq!(
             parts(&message),
             ["web01", "nginx", "12", "ID47", "Login [failed]"]
@@ -440,7 +440,7 @@ mod tests {
             ("audit@123", "x", "".into()),
         ];
         assert_eq!(data, expected);
-        let bare = Message::read("<0>1 - - - - - -", None);
+        let bare = SyslogMessage::read("<0>1 - - - - - -", None);
         assert_eq!(
             (parts(&bare), bare.time, bare.is_known),
             ([""; 5], None, true)
@@ -578,9 +578,9 @@ mod tests {
             ),
             ("GET / HTTP/1.1", ["", "", "", "", "GET / HTTP/1.1"]),
         ] {
-            assert_eq!(parts(&Message::read(text, None)), expected, "{text}");
+            assert_eq!(parts(&SyslogMessage::read(text, None)), expected, "{text}");
         }
-        let message = Message::read("<13>Dec  2 16:31:03 x", None);
+        let message = SyslogMessage::read("<13>Dec  2 16:31:03 x", None);
         assert_eq!(time(&message).unwrap(), "2025-12-02T16:31:03Z");
         assert!(message.is_known);
         for odd in [
@@ -588,13 +588,13 @@ mod tests {
             "<13>text",
             "<13>1 - - - - - [a b=\"c] x",
         ] {
-            assert!(!Message::read(odd, None).is_known, "{odd}");
+            assert!(!SyslogMessage::read(odd, None).is_known, "{odd}");
         }
     }
 
     #[test]
     fn cisco_fields_are_parsed() {
-        let all = Cisco {
+        let all = CiscoOptions {
             message_counter: true,
             sequence_number: true,
             hostname: true,
@@ -602,7 +602,7 @@ mod tests {
         let text = "<189>643: 000104: sw1: *Jan  8 19:46:03.295: %SYS-5-CONFIG_I: Configured";
         // The fields are also detected without configuration.
         for cisco in [Some(all), None] {
-            let message = Message::read(text, cisco);
+            let message = SyslogMessage::read(text, cisco);
             assert_eq!((message.msg_counter, message.sequence), ("643", "000104"));
             assert_eq!(
                 parts(&message),
@@ -610,14 +610,14 @@ mod tests {
             );
             assert_eq!(time(&message).unwrap(), "2026-01-08T19:46:03.295Z");
         }
-        let counter = Cisco {
+        let counter = CiscoOptions {
             message_counter: true,
-            ..Cisco::default()
+            ..CiscoOptions::default()
         };
-        let message = Message::read("<189>: Jan  8 19:46:03: %A: b", Some(counter));
+        let message = SyslogMessage::read("<189>: Jan  8 19:46:03: %A: b", Some(counter));
         assert_eq!((message.msg_counter, message.text), ("0", "b"));
         // A message that does not match the configuration is still parsed.
-        let other = Message::read("<189>5: Jan  8 19:46:03: %A: b", Some(all));
+        let other = SyslogMessage::read("<189>5: Jan  8 19:46:03: %A: b", Some(all));
         assert_eq!((other.msg_counter, other.text), ("5", "b"));
     }
 
@@ -628,8 +628,8 @@ mod tests {
             ("CEF:0|x", None, "CEF:0|x"),
             ("<999>x", None, "<999>x"),
         ] {
-            let message = Message::raw(text);
-            let found = message.priority.map(Priority::severity);
+            let message = SyslogMessage::raw(text);
+            let found = message.priority.map(SyslogPriority::severity);
             assert_eq!((found, message.text), (severity, line), "{text}");
         }
     }

@@ -8,7 +8,7 @@ use std::{
 
 use encoding_rs::UTF_8;
 use rand::{Rng, rngs::StdRng};
-use tail::{FileRegistry, Line, Options, ReadPosition, Start, TailNotice, Tailer};
+use tail::{FileRegistry, ReadPosition, TailNotice, TailOptions, TailStart, TailedLine, Tailer};
 
 use super::disk::MemoryFileSystem;
 
@@ -26,7 +26,7 @@ pub(crate) struct SimulatedAgent {
 
 struct TailedLog {
     log: Tailer<MemoryFileSystem>,
-    pending: Vec<Line>,
+    pending: Vec<TailedLine>,
 }
 
 impl SimulatedAgent {
@@ -79,8 +79,8 @@ impl SimulatedAgent {
                 continue;
             }
             let place = self.places.get(&path);
-            let start = place.map_or(Start::Beginning, |place| Start::At(*place));
-            let options = Options {
+            let start = place.map_or(TailStart::Beginning, |place| TailStart::At(*place));
+            let options = TailOptions {
                 rest_after: None,
                 line_bytes_max: tail::LINE_BYTES_MAX,
                 encoding: UTF_8,
@@ -88,7 +88,7 @@ impl SimulatedAgent {
                 initial_delay: std::time::Duration::ZERO,
             };
             let mut log = Tailer::new(self.disk.clone(), self.known.clone(), options, &path, start);
-            log.look(self.disk.now());
+            log.poll(self.disk.now());
             self.places
                 .extend(log.place().map(|place| (path.clone(), place)));
             let pending = Vec::new();
@@ -100,7 +100,7 @@ impl SimulatedAgent {
     pub(crate) fn work(&mut self, random: &mut StdRng) {
         let paths: Vec<PathBuf> = self.logs.keys().cloned().collect();
         for path in paths {
-            if self.logs.get_mut(&path).unwrap().log.look(self.disk.now()) {
+            if self.logs.get_mut(&path).unwrap().log.poll(self.disk.now()) {
                 for _ in 0..random.random_range(1..4) {
                     self.read(&path);
                 }

@@ -6,7 +6,7 @@ use syntax::Secret;
 
 use super::{
     CredentialsError, HttpClientArguments, HttpClientError,
-    credential::{Credential, check_exclusive},
+    credential::{CredentialSource, check_exclusive},
     oauth2::OAuth2TokenSource,
 };
 use crate::ArgumentError;
@@ -74,22 +74,23 @@ impl BasicAuth {
 }
 
 /// The source of the `Authorization` header.
-pub(super) enum Scheme {
+pub(super) enum AuthorizationSource {
     None,
     /// A scheme name followed by credentials.
-    Word(String, Credential),
-    Basic(String, Credential),
+    Word(String, CredentialSource),
+    Basic(String, CredentialSource),
     Token(Box<OAuth2TokenSource>),
 }
 
-impl Scheme {
+impl AuthorizationSource {
     pub(super) fn new(arguments: &HttpClientArguments) -> Result<Self, HttpClientError> {
         if let Some(block) = &arguments.authorization {
             let kind = match block.kind.trim() {
                 "" => BEARER,
                 kind => kind,
             };
-            let credential = Credential::new(block.credentials.as_ref(), &block.credentials_file);
+            let credential =
+                CredentialSource::new(block.credentials.as_ref(), &block.credentials_file);
             // Some servers expect a custom scheme without credentials.
             return if credential.is_empty() && kind == BEARER {
                 Ok(Self::None)
@@ -98,14 +99,14 @@ impl Scheme {
             };
         }
         if let Some(block) = &arguments.basic_auth {
-            let credential = Credential::new(block.password.as_ref(), &block.password_file);
+            let credential = CredentialSource::new(block.password.as_ref(), &block.password_file);
             return Ok(Self::Basic(block.username.clone(), credential));
         }
         if let Some(block) = &arguments.oauth2 {
             return Ok(Self::Token(Box::new(OAuth2TokenSource::new(block)?)));
         }
         let token = arguments.bearer_token.as_ref();
-        let credential = Credential::new(token, &arguments.bearer_token_file);
+        let credential = CredentialSource::new(token, &arguments.bearer_token_file);
         if credential.is_empty() {
             Ok(Self::None)
         } else {

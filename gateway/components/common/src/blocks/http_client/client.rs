@@ -5,15 +5,15 @@ use std::{fmt, net::IpAddr, sync::Arc, time::Duration};
 use bytes::{Bytes, BytesMut};
 use engine::{
     boxed,
-    net::client::{Body, Client, USER_AGENT},
+    net::client::{Client, PooledBody, USER_AGENT},
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header, uri};
 use http_body_util::{BodyExt, Full};
 use tokio::time::timeout;
 
 use super::{
-    CredentialsError, HttpClientArguments, HttpClientError, RequestError, authorization::Scheme,
-    headers, settings,
+    CredentialsError, HttpClientArguments, HttpClientError, RequestError,
+    authorization::AuthorizationSource, headers, settings,
 };
 
 /// Maximum number of redirects. Matches Prometheus.
@@ -22,12 +22,12 @@ pub(super) const REDIRECTS_MAX: usize = 10;
 /// An HTTP client for scraping, discovery and pushing. Cheap to clone.
 #[derive(Clone)]
 pub struct HttpClient {
-    shared: Arc<Shared>,
+    shared: Arc<HttpClientInner>,
 }
 
-struct Shared {
+struct HttpClientInner {
     client: Client,
-    scheme: Scheme,
+    scheme: AuthorizationSource,
     headers: HeaderMap,
     follow_redirects: bool,
 }
@@ -69,9 +69,9 @@ impl HttpClient {
             arguments.tls_config.as_ref(),
             arguments.enable_http2.unwrap_or(true),
         )?;
-        let shared = Shared {
+        let shared = HttpClientInner {
             client: Client::new(settings),
-            scheme: Scheme::new(arguments)?,
+            scheme: AuthorizationSource::new(arguments)?,
             headers: headers("http_headers", &arguments.http_headers)?,
             follow_redirects: arguments.follow_redirects,
         };
@@ -100,7 +100,7 @@ impl HttpClient {
         &self,
         url: &Uri,
         headers: &HeaderMap,
-    ) -> Result<Response<Body>, RequestError> {
+    ) -> Result<Response<PooledBody>, RequestError> {
         let options = RequestOptions::with(headers);
         self.send_with_redirects(Method::GET, url, &options, Bytes::new())
             .await
@@ -117,7 +117,7 @@ impl HttpClient {
         &self,
         request: Request<Bytes>,
         private: &HeaderMap,
-    ) -> Result<Response<Body>, RequestError> {
+    ) -> Result<Response<PooledBody>, RequestError> {
         let (head, body) = request.into_parts();
         let options = RequestOptions {
             headers: &head.headers,
@@ -150,7 +150,7 @@ impl HttpClient {
         url: &Uri,
         options: &RequestOptions<'_>,
         mut body: Bytes,
-    ) -> Result<Response<Body>, RequestError> {
+    ) -> Result<Response<PooledBody>, RequestError> {
         let mut url = url.clone();
         let first = url.clone();
         // Once a redirect leaves the original host, no later hop receives credentials.
@@ -195,7 +195,7 @@ impl HttpClient {
         url: &Uri,
         options: &RequestOptions<'_>,
         is_trusted: bool,
-    ) -> Result<Response<Body>, RequestError> {
+    ) -> Result<Response<PooledBody>, RequestError> {
         let parts = (method.clone(), body.clone());
         let request = self.request(parts, url, options, is_trusted).await?;
         Ok(self.shared.client.open(request).await?)
@@ -293,7 +293,7 @@ impl HttpClient {
 
 /// Awaits a response and reads its body within `limit` and `bytes_max`.
 async fn read_whole(
-    options: impl Future<Output = Result<Response<Body>, RequestError>>,
+    options: impl Future<Output = Result<Response<PooledBody>, RequestError>>,
     url: &Uri,
     limit: Duration,
     bytes_max: usize,
@@ -343,7 +343,7 @@ fn may_receive_credentials(first: &Uri, other: &Uri) -> bool {
 }
 
 /// Returns the target of a redirect response.
-fn location(url: &Uri, response: &Response<Body>) -> Option<Result<Uri, RequestError>> {
+fn location(url: &Uri, response: &Response<PooledBody>) -> Option<Result<Uri, RequestError>> {
     let is_redirect = matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308);
     let location_value = response
         .headers()

@@ -13,12 +13,12 @@ pub(super) const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// The source of a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Credential {
+pub(super) enum CredentialSource {
     Text(Secret),
     File(PathBuf),
 }
 
-impl Credential {
+impl CredentialSource {
     /// Combines an inline argument and its `_file` variant. The secret is empty if neither is set.
     pub(super) fn new(text: Option<&Secret>, file: &str) -> Self {
         match (given(text), file) {

@@ -10,7 +10,7 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use engine::net::client::{Answer, Client, USER_AGENT};
+use engine::net::client::{BackendResponse, Client, USER_AGENT};
 use http::{HeaderValue, Request, Uri, header};
 use http_body_util::Full;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::{
     CredentialsError, HttpClientError, ProxyArguments, TlsConfig, TokenError,
-    credential::{Credential, check_exclusive, given},
+    credential::{CredentialSource, check_exclusive, given},
     settings, url,
 };
 use crate::ArgumentError;
@@ -127,7 +127,7 @@ pub(super) struct OAuth2TokenSource {
     client: Client,
     url: Uri,
     id: String,
-    secret: Credential,
+    secret: CredentialSource,
     /// Parameters of the token request.
     form: BTreeMap<String, String>,
     /// The authentication style that the server accepts. `None` until a request succeeds.
@@ -184,7 +184,7 @@ impl OAuth2TokenSource {
             client: Client::new(settings),
             url: url(&block.token_url).map_err(HttpClientError::TokenUrl)?,
             id: block.client_id.clone(),
-            secret: Credential::new(block.client_secret.as_ref(), &block.client_secret_file),
+            secret: CredentialSource::new(block.client_secret.as_ref(), &block.client_secret_file),
             form,
             style: Mutex::default(),
             cached: Mutex::default(),
@@ -285,7 +285,7 @@ impl OAuth2TokenSource {
 
 impl TokenResponse {
     /// Parses a token response.
-    fn read(answer: &Answer) -> Result<Self, TokenError> {
+    fn read(answer: &BackendResponse) -> Result<Self, TokenError> {
         let given = match serde_json::from_slice(&answer.body) {
             Ok(serde_json::Value::Object(fields)) => Self::from_json(&fields),
             _ => Self::from_form(&String::from_utf8_lossy(&answer.body)),
@@ -382,7 +382,7 @@ mod tests {
     #[test]
     fn parses_json_and_form_token_responses() {
         let answer = |status, body: &str| {
-            TokenResponse::read(&Answer {
+            TokenResponse::read(&BackendResponse {
                 status: StatusCode::from_u16(status).unwrap(),
                 headers: HeaderMap::new(),
                 body: Bytes::copy_from_slice(body.as_bytes()),

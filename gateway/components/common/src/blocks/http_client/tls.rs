@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use engine::net::{
     client_certificates::ClientCertificates,
-    tls::{ClientTls, ServerTls, Settings, TlsError, left_out},
+    tls::{ClientTls, ServerTls, TlsError, TlsSettings, left_out},
 };
 use syntax::Secret;
 
@@ -104,8 +104,8 @@ impl TlsConfig {
         left_out(&self.min_version, &[], &[])
     }
 
-    fn settings(&self) -> Settings {
-        Settings {
+    fn settings(&self) -> TlsSettings {
+        TlsSettings {
             ca: pem((&self.ca_file, &self.ca_pem)),
             certificate: pem((&self.cert_file, &self.cert_pem)),
             key: pem((&self.key_file, self.key())),
@@ -114,7 +114,7 @@ impl TlsConfig {
                 _ => "1.2".to_owned(),
             },
             reload_interval: RELOAD_INTERVAL,
-            ..Settings::default()
+            ..TlsSettings::default()
         }
     }
 

@@ -11,7 +11,7 @@ use crate::{
 /// TLS settings of a server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
-pub struct Tls {
+pub struct HttpServerTls {
     /// PEM-encoded server certificate chain.
     #[attr]
     cert_pem: Option<String>,
@@ -46,7 +46,7 @@ pub struct Tls {
     min_version: String,
 }
 
-impl Tls {
+impl HttpServerTls {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.client_ca.is_some() && self.client_ca_pem.is_some() {
             let reason = "and client_ca_pem are aliases; set only one";
@@ -68,14 +68,14 @@ impl Tls {
     }
 
     /// Converts to the equivalent block of the admin server.
-    fn common(&self) -> server_tls::Tls {
+    fn common(&self) -> server_tls::AdminTlsBlock {
         let suites = self.cipher_suites.split(',').map(str::trim);
         let suites = suites.filter(|name| !name.is_empty()).map(str::to_owned);
         let min_version = match self.min_version.trim_start_matches("Version") {
             "" => "TLS12",
             version => version,
         };
-        server_tls::Tls {
+        server_tls::AdminTlsBlock {
             cert_pem: self.cert_pem.clone(),
             cert_file: self.cert_file.clone(),
             key_pem: self.key_pem.clone(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Tls;
+use super::HttpServerTls;
 
 /// The gRPC server that Alloy starts alongside the HTTP server. It has no services.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -36,12 +36,12 @@ pub struct GrpcServer {
     server_max_concurrent_streams: u64,
     /// Configures TLS.
     #[block]
-    tls: Option<Tls>,
+    tls: Option<HttpServerTls>,
 }
 
 /// HTTP/2 settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Http2 {
+pub struct Http2Block {
     /// Whether HTTP/2 is enabled.
     #[attr(default = false)]
     enabled: bool,

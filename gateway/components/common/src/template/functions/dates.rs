@@ -6,13 +6,15 @@ use jiff::{SignedDuration, Timestamp, Zoned, tz::TimeZone};
 use syntax::{format_duration, parse_duration};
 
 use super::{Args, CallResult, FunctionEntry, text};
-use crate::{clock, template::value::Datum, time::Layout};
+use crate::{clock, template::value::TemplateValue, time::TimeLayout};
 
 /// Converts a value to a time, falling back to the current time.
-fn time(value: &Datum) -> Zoned {
+fn time(value: &TemplateValue) -> Zoned {
     let found = match value {
-        Datum::Time(time) => return (**time).clone(),
-        Datum::Int(seconds) | Datum::Long(seconds) => Timestamp::from_second(*seconds).ok(),
+        TemplateValue::Time(time) => return (**time).clone(),
+        TemplateValue::Int(seconds) | TemplateValue::Long(seconds) => {
+            Timestamp::from_second(*seconds).ok()
+        }
         _ => None,
     };
     found
@@ -20,12 +22,12 @@ fn time(value: &Datum) -> Zoned {
         .to_zoned(TimeZone::system())
 }
 
-fn shown(layout: &str, value: &Datum, zone: &str) -> CallResult {
+fn shown(layout: &str, value: &TemplateValue, zone: &str) -> CallResult {
     let zone = match zone {
         "Local" => TimeZone::system(),
         zone => TimeZone::get(zone).unwrap_or(TimeZone::UTC),
     };
-    text(Layout::new(layout).format(&time(value).with_time_zone(zone)))
+    text(TimeLayout::new(layout).format(&time(value).with_time_zone(zone)))
 }
 
 const HTML_DATE: &str = "2006-01-02";
@@ -44,13 +46,13 @@ fn signed(duration: &str) -> Result<SignedDuration, String> {
 /// Adds a duration to a time. An invalid duration is an error if `is_strict`, and is ignored
 /// otherwise.
 fn later(args: Args<'_>, is_strict: bool) -> CallResult {
-    let Datum::Time(time) = &args[1] else {
+    let TemplateValue::Time(time) = &args[1] else {
         return Err(format!("expected time.Time; got {}", args[1].type_name()));
     };
     let moved = signed(args[0].text()?)
         .and_then(|by| time.checked_add(by).map_err(|error| error.to_string()));
     match moved {
-        Ok(moved) => Ok(Datum::Time(Box::new(moved))),
+        Ok(moved) => Ok(TemplateValue::Time(Box::new(moved))),
         Err(error) if is_strict => Err(error),
         Err(_) => Ok(args[1].clone()),
     }
@@ -58,7 +60,7 @@ fn later(args: Args<'_>, is_strict: bool) -> CallResult {
 
 fn parsed(args: Args<'_>) -> Result<Zoned, String> {
     let zone = TimeZone::system();
-    let layout = Layout::new(args[0].text()?);
+    let layout = TimeLayout::new(args[0].text()?);
     let nanoseconds = layout
         .parse(args[1].text()?, &zone, clock::timestamp())
         .map_err(|error| error.to_string())?;
@@ -96,9 +98,9 @@ const UNITS: [(u64, &str); 6] = [
 
 fn rough(args: Args<'_>) -> CallResult {
     let size = match &args[0] {
-        Datum::Text(duration) => signed(duration).unwrap_or_default(),
-        Datum::Long(nanoseconds) => SignedDuration::from_nanos(*nanoseconds),
-        Datum::Time(time) => since(time),
+        TemplateValue::Text(duration) => signed(duration).unwrap_or_default(),
+        TemplateValue::Long(nanoseconds) => SignedDuration::from_nanos(*nanoseconds),
+        TemplateValue::Time(time) => since(time),
         _ => SignedDuration::ZERO,
     };
     let size = size.unsigned_abs();
@@ -112,8 +114,8 @@ fn rough(args: Args<'_>) -> CallResult {
 
 fn of_seconds(args: Args<'_>) -> CallResult {
     let count = match &args[0] {
-        Datum::Text(text) => text.parse().unwrap_or(0),
-        Datum::Long(count) => *count,
+        TemplateValue::Text(text) => text.parse().unwrap_or(0),
+        TemplateValue::Long(count) => *count,
         _ => 0,
     };
     text(seconds(SignedDuration::from_secs(count)))
@@ -121,7 +123,7 @@ fn of_seconds(args: Args<'_>) -> CallResult {
 
 #[rustfmt::skip]
 pub(super) const TABLE: &[FunctionEntry] = &[
-    ("now", 0, 0, |_| Ok(Datum::Time(Box::new(time(&Datum::Missing))))),
+    ("now", 0, 0, |_| Ok(TemplateValue::Time(Box::new(time(&TemplateValue::Missing))))),
     ("date", 2, 2, |args| shown(args[0].text()?, &args[1], "Local")),
     ("dateInZone", 3, 3, |args| shown(args[0].text()?, &args[1], args[2].text()?)),
     ("date_in_zone", 3, 3, |args| shown(args[0].text()?, &args[1], args[2].text()?)),
@@ -131,10 +133,10 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("date_modify", 2, 2, |args| later(args, false)),
     ("mustDateModify", 2, 2, |args| later(args, true)),
     ("must_date_modify", 2, 2, |args| later(args, true)),
-    ("toDate", 2, 2, |args| Ok(Datum::Time(Box::new(parsed(args).unwrap_or_else(|_| zero()))))),
-    ("mustToDate", 2, 2, |args| Ok(Datum::Time(Box::new(parsed(args)?)))),
+    ("toDate", 2, 2, |args| Ok(TemplateValue::Time(Box::new(parsed(args).unwrap_or_else(|_| zero()))))),
+    ("mustToDate", 2, 2, |args| Ok(TemplateValue::Time(Box::new(parsed(args)?)))),
     ("unixEpoch", 1, 1, |args| match &args[0] {
-        Datum::Time(time) => text(time.timestamp().as_second().to_string()),
+        TemplateValue::Time(time) => text(time.timestamp().as_second().to_string()),
         other => Err(format!("expected time.Time; got {}", other.type_name())),
     }),
     ("ago", 1, 1, |args| {

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256, Sha512};
 use super::{Args, CallResult, FunctionEntry, check_size, count, text};
 use crate::{
     go_json,
-    template::value::{Datum, TemplateMap, hex},
+    template::value::{TemplateMap, TemplateValue, hex},
 };
 
 /// Quotes a string like Go's `%q`.
@@ -63,44 +63,44 @@ fn adler32(args: Args<'_>) -> CallResult {
 
 // === JSON ===
 
-fn to_json(value: &Datum) -> Json {
+fn to_json(value: &TemplateValue) -> Json {
     match value {
-        Datum::Missing => Json::Null,
-        Datum::Bool(is_true) => Json::Bool(*is_true),
-        Datum::Int(number) | Datum::Long(number) => Json::from(*number),
-        Datum::Float(number) => Json::from(*number),
-        Datum::Text(text) => Json::String(text.clone()),
-        Datum::List(_) => value.items().into_iter().flatten().map(to_json).collect(),
-        Datum::Map(map) => {
+        TemplateValue::Missing => Json::Null,
+        TemplateValue::Bool(is_true) => Json::Bool(*is_true),
+        TemplateValue::Int(number) | TemplateValue::Long(number) => Json::from(*number),
+        TemplateValue::Float(number) => Json::from(*number),
+        TemplateValue::Text(text) => Json::String(text.clone()),
+        TemplateValue::List(_) => value.items().into_iter().flatten().map(to_json).collect(),
+        TemplateValue::Map(map) => {
             let members = map.all().into_iter();
             members
                 .map(|(name, value)| (name, to_json(&value)))
                 .collect()
         }
-        Datum::Time(time) => {
-            let layout = crate::time::Layout::new("2006-01-02T15:04:05.999999999Z07:00");
+        TemplateValue::Time(time) => {
+            let layout = crate::time::TimeLayout::new("2006-01-02T15:04:05.999999999Z07:00");
             Json::String(layout.format(time))
         }
-        Datum::Version(version) => Json::String(version.to_string()),
+        TemplateValue::Version(version) => Json::String(version.to_string()),
     }
 }
 
 fn from_json(json: Json) -> CallResult {
     Ok(match json {
-        Json::Null => Datum::Missing,
-        Json::Bool(is_true) => Datum::Bool(is_true),
-        Json::Number(number) => Datum::Float(number.as_f64().unwrap_or_default()),
-        Json::String(text) => Datum::Text(text),
+        Json::Null => TemplateValue::Missing,
+        Json::Bool(is_true) => TemplateValue::Bool(is_true),
+        Json::Number(number) => TemplateValue::Float(number.as_f64().unwrap_or_default()),
+        Json::String(text) => TemplateValue::Text(text),
         Json::Array(items) => {
             let items: Result<Vec<_>, _> = items.into_iter().map(from_json).collect();
-            Datum::list(items?)?
+            TemplateValue::list(items?)?
         }
         Json::Object(members) => {
             let members = members.into_iter();
             let members: Result<Vec<_>, String> = members
                 .map(|(name, json)| Ok((name, from_json(json)?)))
                 .collect();
-            Datum::map(members?)?
+            TemplateValue::map(members?)?
         }
     })
 }
@@ -111,7 +111,7 @@ fn read_json(args: Args<'_>) -> CallResult {
 }
 
 /// Encodes JSON like Go, without HTML escaping.
-fn raw_json(value: &Datum) -> String {
+fn raw_json(value: &TemplateValue) -> String {
     let written = go_json::write(&to_json(value));
     let signs = [("\\u003c", "<"), ("\\u003e", ">"), ("\\u0026", "&")];
     signs
@@ -205,7 +205,7 @@ fn url_parse(args: Args<'_>) -> CallResult {
         ("fragment", plain(fragment)),
         ("userinfo", user.to_owned()),
     ];
-    Datum::map(members.map(|(name, text)| (name.to_owned(), Datum::Text(text))))
+    TemplateValue::map(members.map(|(name, text)| (name.to_owned(), TemplateValue::Text(text))))
 }
 
 /// Characters to percent-encode in a URL path.
@@ -226,7 +226,7 @@ const IN_PATHS: AsciiSet = NON_ALPHANUMERIC
 
 fn url_join(args: Args<'_>) -> CallResult {
     fn part(map: &TemplateMap, name: &str) -> Result<String, String> {
-        let found = map.get(name).unwrap_or(Datum::Text(String::new()));
+        let found = map.get(name).unwrap_or(TemplateValue::Text(String::new()));
         let text = found
             .text()
             .map_err(|why| format!("unable to parse {name} key: {why}"))?;
@@ -304,7 +304,7 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("sha256sum", 1, 1, digest::<Sha256>),
     ("sha512sum", 1, 1, digest::<Sha512>),
     ("adler32sum", 1, 1, adler32),
-    ("fromJson", 1, 1, |args| Ok(read_json(args).unwrap_or(Datum::Missing))),
+    ("fromJson", 1, 1, |args| Ok(read_json(args).unwrap_or(TemplateValue::Missing))),
     ("mustFromJson", 1, 1, read_json),
     ("toJson", 1, 1, |args| text(go_json::write(&to_json(&args[0])))),
     ("mustToJson", 1, 1, |args| text(go_json::write(&to_json(&args[0])))),

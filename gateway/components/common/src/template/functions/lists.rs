@@ -1,52 +1,56 @@
 //! List, map and default-value functions.
 
 use super::{ANY, Args, CallResult, FunctionEntry, RESULT_BYTES_MAX, check_size, count, text};
-use crate::template::value::{Datum, TemplateMap};
+use crate::template::value::{TemplateMap, TemplateValue};
 
-fn is_empty(value: &Datum) -> bool {
+fn is_empty(value: &TemplateValue) -> bool {
     // Emptiness and falsiness only differ for dates and versions, which are never empty.
     !value.is_true()
 }
 
-fn first_true(args: Args<'_>) -> Datum {
+fn first_true(args: Args<'_>) -> TemplateValue {
     let found = args.iter().find(|value| !is_empty(value));
-    found.cloned().unwrap_or(Datum::Missing)
+    found.cloned().unwrap_or(TemplateValue::Missing)
 }
 
 fn boolean(is_true: bool) -> CallResult {
-    Ok(Datum::Bool(is_true))
+    Ok(TemplateValue::Bool(is_true))
 }
 
 /// Converts a list, or a single value, to strings, skipping nil.
-pub(super) fn texts(value: &Datum) -> Vec<String> {
-    let is_there = |value: &&Datum| !matches!(value, Datum::Missing);
+pub(super) fn string_list(value: &TemplateValue) -> Vec<String> {
+    let is_there = |value: &&TemplateValue| !matches!(value, TemplateValue::Missing);
     match value.items() {
-        Ok(items) => items.iter().filter(is_there).map(Datum::shown).collect(),
+        Ok(items) => items
+            .iter()
+            .filter(is_there)
+            .map(TemplateValue::shown)
+            .collect(),
         Err(_) => Some(value)
             .filter(is_there)
-            .map(Datum::shown)
+            .map(TemplateValue::shown)
             .into_iter()
             .collect(),
     }
 }
 
 fn join(args: Args<'_>) -> CallResult {
-    text(texts(&args[1]).join(args[0].text()?))
+    text(string_list(&args[1]).join(args[0].text()?))
 }
 
 fn sorted(args: Args<'_>) -> CallResult {
-    let mut texts = texts(&args[0]);
+    let mut texts = string_list(&args[0]);
     texts.sort();
-    Ok(Datum::texts(texts))
+    Ok(TemplateValue::string_list(texts))
 }
 
 /// Builds a list from the items of the first argument.
-fn made(args: Args<'_>, of: impl FnOnce(&[Datum]) -> Vec<Datum>) -> CallResult {
-    Datum::list(of(args[0].items()?))
+fn made(args: Args<'_>, of: impl FnOnce(&[TemplateValue]) -> Vec<TemplateValue>) -> CallResult {
+    TemplateValue::list(of(args[0].items()?))
 }
 
-fn unique(items: &[Datum]) -> Vec<Datum> {
-    let mut kept: Vec<Datum> = Vec::new();
+fn unique(items: &[TemplateValue]) -> Vec<TemplateValue> {
+    let mut kept: Vec<TemplateValue> = Vec::new();
     for item in items {
         if !kept.contains(item) {
             kept.push(item.clone());
@@ -58,15 +62,15 @@ fn unique(items: &[Datum]) -> Vec<Datum> {
 fn slice(args: Args<'_>) -> CallResult {
     let items = args[0].items()?;
     if items.is_empty() {
-        return Ok(Datum::Missing);
+        return Ok(TemplateValue::Missing);
     }
-    let at = |place: Option<&Datum>, missing: usize| match place {
+    let at = |place: Option<&TemplateValue>, missing: usize| match place {
         None => Some(missing),
         Some(place) => usize::try_from(place.to_int()).ok(),
     };
     let range = at(args.get(1), 0).zip(at(args.get(2), items.len()));
     let part = range.and_then(|(start, end)| items.get(start..end));
-    Datum::list(part.ok_or("slice bounds out of range")?.to_vec())
+    TemplateValue::list(part.ok_or("slice bounds out of range")?.to_vec())
 }
 
 fn chunk(args: Args<'_>) -> CallResult {
@@ -75,8 +79,10 @@ fn chunk(args: Args<'_>) -> CallResult {
         return Err("the size must be greater than 0".to_owned());
     }
     let parts = args[1].items()?.chunks(size);
-    let parts: Result<Vec<_>, _> = parts.map(|part| Datum::list(part.to_vec())).collect();
-    Datum::list(parts?)
+    let parts: Result<Vec<_>, _> = parts
+        .map(|part| TemplateValue::list(part.to_vec()))
+        .collect();
+    TemplateValue::list(parts?)
 }
 
 fn concat(args: Args<'_>) -> CallResult {
@@ -84,20 +90,23 @@ fn concat(args: Args<'_>) -> CallResult {
     for list in args {
         all.extend_from_slice(list.items()?);
     }
-    Datum::list(all)
+    TemplateValue::list(all)
 }
 
 fn dict(args: Args<'_>) -> CallResult {
     let pairs = args.chunks(2);
-    Datum::map(pairs.map(|pair| {
+    TemplateValue::map(pairs.map(|pair| {
         let value = pair.get(1).cloned();
-        (pair[0].shown(), value.unwrap_or(Datum::Text(String::new())))
+        (
+            pair[0].shown(),
+            value.unwrap_or(TemplateValue::Text(String::new())),
+        )
     }))
 }
 
 fn get(args: Args<'_>) -> CallResult {
     let found = args[0].members()?.get(args[1].text()?);
-    Ok(found.unwrap_or(Datum::Text(String::new())))
+    Ok(found.unwrap_or(TemplateValue::Text(String::new())))
 }
 
 fn set(args: Args<'_>) -> CallResult {
@@ -118,7 +127,7 @@ fn pluck(args: Args<'_>) -> CallResult {
     for map in &args[1..] {
         found.extend(map.members()?.get(name));
     }
-    Datum::list(found)
+    TemplateValue::list(found)
 }
 
 fn keys(args: Args<'_>) -> CallResult {
@@ -126,16 +135,16 @@ fn keys(args: Args<'_>) -> CallResult {
     for map in args {
         names.extend(map.members()?.all().into_iter().map(|(name, _)| name));
     }
-    Ok(Datum::texts(names))
+    Ok(TemplateValue::string_list(names))
 }
 
 /// Implements `pick` (`named`) and `omit`.
 fn chosen(args: Args<'_>, named: bool) -> CallResult {
-    let names: Result<Vec<&str>, String> = args[1..].iter().map(Datum::text).collect();
+    let names: Result<Vec<&str>, String> = args[1..].iter().map(TemplateValue::text).collect();
     let names = names?;
     let mut members = args[0].members()?.all();
     members.retain(|(name, _)| names.contains(&name.as_str()) == named);
-    Datum::map(members)
+    TemplateValue::map(members)
 }
 
 /// Recursively merges maps into the first. Existing non-empty values are kept unless `overwrites`
@@ -144,9 +153,11 @@ fn merge(args: Args<'_>, overwrites: bool) -> CallResult {
     fn into(map: &TemplateMap, other: &TemplateMap, overwrites: bool) -> Result<(), String> {
         for (name, value) in other.all() {
             let present = map.get(&name);
-            if let (Some(Datum::Map(present)), Datum::Map(other)) = (&present, &value) {
+            if let (Some(TemplateValue::Map(present)), TemplateValue::Map(other)) =
+                (&present, &value)
+            {
                 into(present, other, overwrites)?;
-                map.set(name, Datum::Map(present.clone()))?;
+                map.set(name, TemplateValue::Map(present.clone()))?;
             } else if present
                 .is_none_or(|present| is_empty(&present) || (overwrites && !is_empty(&value)))
             {
@@ -185,7 +196,7 @@ fn steps(from: i64, to: i64, step: i64) -> Result<Vec<i64>, String> {
     check_size(
         usize::try_from(numbers)
             .unwrap_or(RESULT_BYTES_MAX)
-            .saturating_mul(size_of::<Datum>()),
+            .saturating_mul(size_of::<TemplateValue>()),
     )?;
     Ok((0..)
         .map(|at| from + at * step)
@@ -195,11 +206,11 @@ fn steps(from: i64, to: i64, step: i64) -> Result<Vec<i64>, String> {
 
 fn until(args: Args<'_>) -> CallResult {
     let end = args[0].int()?;
-    steps(0, end, if end < 0 { -1 } else { 1 }).map(Datum::ints)
+    steps(0, end, if end < 0 { -1 } else { 1 }).map(TemplateValue::ints)
 }
 
 fn seq(args: Args<'_>) -> CallResult {
-    let numbers: Result<Vec<i64>, String> = args.iter().map(Datum::int).collect();
+    let numbers: Result<Vec<i64>, String> = args.iter().map(TemplateValue::int).collect();
     let (from, step, to) = match numbers?.as_slice() {
         [to] => (1, None, *to),
         [from, to] => (*from, None, *to),
@@ -215,12 +226,12 @@ fn seq(args: Args<'_>) -> CallResult {
 /// The `must*` variants differ only in how they fail in Go, so they share an implementation.
 #[rustfmt::skip]
 pub(super) const TABLE: &[FunctionEntry] = &[
-    ("list", 0, ANY, |args| Datum::list(args.to_vec())),
-    ("tuple", 0, ANY, |args| Datum::list(args.to_vec())),
-    ("first", 1, 1, |args| Ok(args[0].items()?.first().cloned().unwrap_or(Datum::Missing))),
-    ("mustFirst", 1, 1, |args| Ok(args[0].items()?.first().cloned().unwrap_or(Datum::Missing))),
-    ("last", 1, 1, |args| Ok(args[0].items()?.last().cloned().unwrap_or(Datum::Missing))),
-    ("mustLast", 1, 1, |args| Ok(args[0].items()?.last().cloned().unwrap_or(Datum::Missing))),
+    ("list", 0, ANY, |args| TemplateValue::list(args.to_vec())),
+    ("tuple", 0, ANY, |args| TemplateValue::list(args.to_vec())),
+    ("first", 1, 1, |args| Ok(args[0].items()?.first().cloned().unwrap_or(TemplateValue::Missing))),
+    ("mustFirst", 1, 1, |args| Ok(args[0].items()?.first().cloned().unwrap_or(TemplateValue::Missing))),
+    ("last", 1, 1, |args| Ok(args[0].items()?.last().cloned().unwrap_or(TemplateValue::Missing))),
+    ("mustLast", 1, 1, |args| Ok(args[0].items()?.last().cloned().unwrap_or(TemplateValue::Missing))),
     ("rest", 1, 1, |args| made(args, |items| items.iter().skip(1).cloned().collect())),
     ("mustRest", 1, 1, |args| made(args, |items| items.iter().skip(1).cloned().collect())),
     ("initial", 1, 1, |args| made(args, |items| items[..items.len().saturating_sub(1)].to_vec())),
@@ -244,11 +255,11 @@ pub(super) const TABLE: &[FunctionEntry] = &[
         made(args, |items| items.iter().filter(|item| !args[1..].contains(item)).cloned().collect())
     }),
     ("has", 2, 2, |args| match &args[1] {
-        Datum::Missing => boolean(false),
+        TemplateValue::Missing => boolean(false),
         list => boolean(list.items()?.contains(&args[0])),
     }),
     ("mustHas", 2, 2, |args| match &args[1] {
-        Datum::Missing => boolean(false),
+        TemplateValue::Missing => boolean(false),
         list => boolean(list.items()?.contains(&args[0])),
     }),
     ("slice", 1, 3, slice),
@@ -258,10 +269,10 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("concat", 0, ANY, concat),
     ("join", 2, 2, join),
     ("sortAlpha", 1, 1, sorted),
-    ("toStrings", 1, 1, |args| Ok(Datum::texts(texts(&args[0])))),
+    ("toStrings", 1, 1, |args| Ok(TemplateValue::string_list(string_list(&args[0])))),
     ("until", 1, 1, until),
     ("untilStep", 3, 3, |args| {
-        steps(args[0].int()?, args[1].int()?, args[2].int()?).map(Datum::ints)
+        steps(args[0].int()?, args[1].int()?, args[2].int()?).map(TemplateValue::ints)
     }),
     ("seq", 0, ANY, seq),
     ("dict", 0, ANY, dict),
@@ -271,7 +282,7 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("hasKey", 2, 2, |args| boolean(args[0].members()?.get(args[1].text()?).is_some())),
     ("pluck", 1, ANY, pluck),
     ("keys", 0, ANY, keys),
-    ("values", 1, 1, |args| Datum::list(args[0].members()?.all().into_iter().map(|(_, value)| value))),
+    ("values", 1, 1, |args| TemplateValue::list(args[0].members()?.all().into_iter().map(|(_, value)| value))),
     ("pick", 1, ANY, |args| chosen(args, true)),
     ("omit", 1, ANY, |args| chosen(args, false)),
     ("merge", 1, ANY, |args| merge(args, false)),
@@ -290,7 +301,7 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("all", 0, ANY, |args| boolean(!args.iter().any(is_empty))),
     ("any", 0, ANY, |args| boolean(!args.iter().all(is_empty))),
     ("ternary", 3, 3, |args| match &args[2] {
-        Datum::Bool(is_true) => Ok(args[usize::from(!is_true)].clone()),
+        TemplateValue::Bool(is_true) => Ok(args[usize::from(!is_true)].clone()),
         other => Err(format!("expected bool; got {}", other.type_name())),
     }),
     ("typeOf", 1, 1, |args| text(args[0].type_name())),
@@ -305,9 +316,9 @@ pub(super) const TABLE: &[FunctionEntry] = &[
 ];
 
 /// Returns a deep copy that `set` can change independently.
-fn copied(value: &Datum) -> Datum {
+fn copied(value: &TemplateValue) -> TemplateValue {
     match value {
-        Datum::Map(map) => Datum::Map(map.copied()),
+        TemplateValue::Map(map) => TemplateValue::Map(map.copied()),
         other => other.clone(),
     }
 }

@@ -6,16 +6,16 @@ use super::{ANY, Args, CallResult, FunctionEntry, text};
 use crate::{
     template::{
         semver::{SemanticVersion, satisfies},
-        value::Datum,
+        value::TemplateValue,
     },
     uuid::uuid,
 };
 
 /// Folds integers, wrapping on overflow as Go does.
 fn whole(args: Args<'_>, start: Option<i64>, step: fn(i64, i64) -> i64) -> CallResult {
-    let mut numbers = args.iter().map(Datum::to_int);
+    let mut numbers = args.iter().map(TemplateValue::to_int);
     let start = start.or_else(|| numbers.next()).unwrap_or(0);
-    Ok(Datum::Long(numbers.fold(start, step)))
+    Ok(TemplateValue::Long(numbers.fold(start, step)))
 }
 
 fn divided(args: Args<'_>, step: fn(i64, i64) -> i64) -> CallResult {
@@ -93,7 +93,7 @@ fn decimal(
     step: fn(Decimal, Decimal) -> Option<Decimal>,
     rough: fn(f64, f64) -> f64,
 ) -> CallResult {
-    let mut numbers = args.iter().map(Datum::to_float);
+    let mut numbers = args.iter().map(TemplateValue::to_float);
     let first = numbers.next().unwrap_or(0.0);
     let result = numbers.fold(first, |one, two| {
         let exact = Decimal::new(one).zip(Decimal::new(two));
@@ -101,7 +101,7 @@ fn decimal(
         // Fall back to floating point on overflow.
         exact.unwrap_or_else(|| rough(one, two))
     });
-    Ok(Datum::Float(result))
+    Ok(TemplateValue::Float(result))
 }
 
 fn subtract(one: Decimal, two: Decimal) -> Option<Decimal> {
@@ -110,17 +110,17 @@ fn subtract(one: Decimal, two: Decimal) -> Option<Decimal> {
 }
 
 fn float(args: Args<'_>, step: fn(f64, f64) -> f64) -> CallResult {
-    let numbers = args.iter().map(Datum::to_float);
-    Ok(Datum::Float(numbers.reduce(step).unwrap_or(0.0)))
+    let numbers = args.iter().map(TemplateValue::to_float);
+    Ok(TemplateValue::Float(numbers.reduce(step).unwrap_or(0.0)))
 }
 
 fn round(args: Args<'_>) -> CallResult {
     let (value, places) = (args[0].to_float(), args[1].int()?);
-    let up_from = args.get(2).map_or(0.5, Datum::to_float);
+    let up_from = args.get(2).map_or(0.5, TemplateValue::to_float);
     let power = 10_f64.powi(i32::try_from(places).unwrap_or(0));
     let digits = value * power;
     let is_up = digits.fract() >= up_from;
-    Ok(Datum::Float(
+    Ok(TemplateValue::Float(
         (if is_up { digits.ceil() } else { digits.floor() }) / power,
     ))
 }
@@ -128,7 +128,7 @@ fn round(args: Args<'_>) -> CallResult {
 fn random(args: Args<'_>) -> CallResult {
     let (least, end) = (args[0].int()?, args[1].int()?);
     if least < end {
-        Ok(Datum::Int(rand::rng().random_range(least..end)))
+        Ok(TemplateValue::Int(rand::rng().random_range(least..end)))
     } else {
         Err("the maximum must be greater than the minimum".to_owned())
     }
@@ -136,11 +136,11 @@ fn random(args: Args<'_>) -> CallResult {
 
 #[rustfmt::skip]
 pub(super) const TABLE: &[FunctionEntry] = &[
-    ("int", 1, 1, |args| Ok(Datum::Int(args[0].to_int()))),
-    ("int64", 1, 1, |args| Ok(Datum::Long(args[0].to_int()))),
-    ("atoi", 1, 1, |args| Ok(Datum::Int(args[0].text()?.parse().unwrap_or(0)))),
-    ("float64", 1, 1, |args| Ok(Datum::Float(args[0].to_float()))),
-    ("toDecimal", 1, 1, |args| Ok(Datum::Long(i64::from_str_radix(&args[0].shown(), 8).unwrap_or(0)))),
+    ("int", 1, 1, |args| Ok(TemplateValue::Int(args[0].to_int()))),
+    ("int64", 1, 1, |args| Ok(TemplateValue::Long(args[0].to_int()))),
+    ("atoi", 1, 1, |args| Ok(TemplateValue::Int(args[0].text()?.parse().unwrap_or(0)))),
+    ("float64", 1, 1, |args| Ok(TemplateValue::Float(args[0].to_float()))),
+    ("toDecimal", 1, 1, |args| Ok(TemplateValue::Long(i64::from_str_radix(&args[0].shown(), 8).unwrap_or(0)))),
     ("add", 0, ANY, |args| whole(args, Some(0), i64::wrapping_add)),
     ("add1", 1, 1, |args| whole(args, Some(1), i64::wrapping_add)),
     ("sub", 2, 2, |args| whole(args, None, i64::wrapping_sub)),
@@ -151,20 +151,20 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("biggest", 1, ANY, |args| whole(args, None, i64::max)),
     ("min", 1, ANY, |args| whole(args, None, i64::min)),
     ("addf", 0, ANY, |args| decimal(args, Decimal::add, |one, two| one + two)),
-    ("add1f", 1, 1, |args| decimal(&[args[0].clone(), Datum::Int(1)], Decimal::add, |one, two| one + two)),
+    ("add1f", 1, 1, |args| decimal(&[args[0].clone(), TemplateValue::Int(1)], Decimal::add, |one, two| one + two)),
     ("subf", 1, ANY, |args| decimal(args, subtract, |one, two| one - two)),
     ("mulf", 1, ANY, |args| decimal(args, Decimal::multiply, |one, two| one * two)),
     ("divf", 1, ANY, |args| if args[1..].iter().any(|by| by.to_float() == 0.0) { Err("decimal division by 0".to_owned()) } else { decimal(args, Decimal::divide, |one, two| one / two) }),
     ("maxf", 1, ANY, |args| float(args, f64::max)),
     ("minf", 1, ANY, |args| float(args, f64::min)),
-    ("ceil", 1, 1, |args| Ok(Datum::Float(args[0].to_float().ceil()))),
-    ("floor", 1, 1, |args| Ok(Datum::Float(args[0].to_float().floor()))),
+    ("ceil", 1, 1, |args| Ok(TemplateValue::Float(args[0].to_float().ceil()))),
+    ("floor", 1, 1, |args| Ok(TemplateValue::Float(args[0].to_float().floor()))),
     ("round", 2, 3, round),
     ("randInt", 2, 2, random),
-    ("semver", 1, 1, |args| Ok(Datum::Version(SemanticVersion::new(args[0].text()?)?.into()))),
+    ("semver", 1, 1, |args| Ok(TemplateValue::Version(SemanticVersion::new(args[0].text()?)?.into()))),
     ("semverCompare", 2, 2, |args| {
         let version = SemanticVersion::new(args[1].text()?)?;
-        satisfies(args[0].text()?, &version).map(Datum::Bool)
+        satisfies(args[0].text()?, &version).map(TemplateValue::Bool)
     }),
     ("uuidv4", 0, 0, |_| text(uuid())),
 ];

@@ -7,7 +7,7 @@ use regex::{NoExpand, Regex};
 use syntax::pattern::quote;
 
 use super::{Args, CallResult, FunctionEntry, letters, text};
-use crate::template::value::Datum;
+use crate::template::value::TemplateValue;
 
 /// Size of the per-thread regex cache. Patterns built from log lines are not worth caching.
 const PATTERNS_MAX: usize = 64;
@@ -17,7 +17,7 @@ thread_local! {
     static PATTERNS: RefCell<HashMap<String, Rc<Regex>>> = RefCell::default();
 }
 
-fn pattern(source: &Datum) -> Result<Rc<Regex>, String> {
+fn pattern(source: &TemplateValue) -> Result<Rc<Regex>, String> {
     let source = source.text()?;
     PATTERNS.with_borrow_mut(|known| {
         if let Some(regex) = known.get(source) {
@@ -43,7 +43,9 @@ pub(super) fn replace(args: Args<'_>, is_literal: bool) -> CallResult {
 }
 
 fn is_match(args: Args<'_>) -> CallResult {
-    Ok(Datum::Bool(pattern(&args[0])?.is_match(args[1].text()?)))
+    Ok(TemplateValue::Bool(
+        pattern(&args[0])?.is_match(args[1].text()?),
+    ))
 }
 
 fn find(args: Args<'_>) -> CallResult {
@@ -56,7 +58,7 @@ fn find(args: Args<'_>) -> CallResult {
 }
 
 /// Converts a match limit. A negative value means no limit.
-fn most(count: &Datum) -> Result<usize, String> {
+fn most(count: &TemplateValue) -> Result<usize, String> {
     count
         .int()
         .map(|count| usize::try_from(count).unwrap_or(usize::MAX))
@@ -65,14 +67,16 @@ fn most(count: &Datum) -> Result<usize, String> {
 fn find_all(args: Args<'_>) -> CallResult {
     let (regex, from, most) = (pattern(&args[0])?, args[1].text()?, most(&args[2])?);
     let found = regex.find_iter(from).take(most);
-    Ok(Datum::texts(found.map(|found| found.as_str())))
+    Ok(TemplateValue::string_list(
+        found.map(|found| found.as_str()),
+    ))
 }
 
 /// Splits at matches. As in Go, an empty match at the start yields no leading part.
 fn split(args: Args<'_>) -> CallResult {
     let (regex, from, most) = (pattern(&args[0])?, args[1].text()?, most(&args[2])?);
     if most == 0 {
-        return Ok(Datum::texts([""; 0]));
+        return Ok(TemplateValue::string_list([""; 0]));
     }
     let (mut parts, mut start, mut end) = (Vec::new(), 0, 0);
     for found in regex.find_iter(from) {
@@ -88,12 +92,12 @@ fn split(args: Args<'_>) -> CallResult {
     if end != from.len() || from.is_empty() {
         parts.push(&from[start..]);
     }
-    Ok(Datum::texts(parts))
+    Ok(TemplateValue::string_list(parts))
 }
 
 #[rustfmt::skip]
 pub(super) const TABLE: &[FunctionEntry] = &[
-    ("regexMatch", 2, 2, |args| Ok(is_match(args).unwrap_or(Datum::Bool(false)))),
+    ("regexMatch", 2, 2, |args| Ok(is_match(args).unwrap_or(TemplateValue::Bool(false)))),
     ("mustRegexMatch", 2, 2, is_match),
     ("regexFind", 2, 2, find),
     ("mustRegexFind", 2, 2, find),

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     go_text,
-    template::value::{Datum, hex},
+    template::value::{TemplateValue, hex},
 };
 
 /// Trims the characters in `letters` from the start, the end or both.
@@ -143,15 +143,19 @@ fn shuffle(from: &str) -> String {
 }
 
 /// Formats each value and joins them with spaces, skipping nil.
-fn joined(args: Args<'_>, shown: impl Fn(&Datum) -> String) -> CallResult {
-    let args = args.iter().filter(|value| !matches!(value, Datum::Missing));
+fn joined(args: Args<'_>, shown: impl Fn(&TemplateValue) -> String) -> CallResult {
+    let args = args
+        .iter()
+        .filter(|value| !matches!(value, TemplateValue::Missing));
     text(args.map(shown).collect::<Vec<_>>().join(" "))
 }
 
-fn split(args: Args<'_>, parts_max: i64, from: &Datum) -> CallResult {
+fn split(args: Args<'_>, parts_max: i64, from: &TemplateValue) -> CallResult {
     let parts = split_list(args[0].text()?, from.text()?, parts_max);
     let parts = parts.into_iter().enumerate();
-    Datum::map(parts.map(|(at, part)| (format!("_{at}"), Datum::Text(part.to_owned()))))
+    TemplateValue::map(
+        parts.map(|(at, part)| (format!("_{at}"), TemplateValue::Text(part.to_owned()))),
+    )
 }
 
 /// Splits into at most `parts_max` parts. A negative value means no limit.
@@ -204,9 +208,9 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("replace", 3, 3, |args| {
         text(args[2].text()?.replace(args[0].text()?, args[1].text()?))
     }),
-    ("contains", 2, 2, |args| Ok(Datum::Bool(args[1].text()?.contains(args[0].text()?)))),
-    ("hasPrefix", 2, 2, |args| Ok(Datum::Bool(args[1].text()?.starts_with(args[0].text()?)))),
-    ("hasSuffix", 2, 2, |args| Ok(Datum::Bool(args[1].text()?.ends_with(args[0].text()?)))),
+    ("contains", 2, 2, |args| Ok(TemplateValue::Bool(args[1].text()?.contains(args[0].text()?)))),
+    ("hasPrefix", 2, 2, |args| Ok(TemplateValue::Bool(args[1].text()?.starts_with(args[0].text()?)))),
+    ("hasSuffix", 2, 2, |args| Ok(TemplateValue::Bool(args[1].text()?.ends_with(args[0].text()?)))),
     ("repeat", 2, 2, repeat),
     ("trunc", 2, 2, trunc),
     ("substr", 3, 3, substr),
@@ -218,12 +222,12 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("nindent", 2, 2, |args| indent(args, "\n")),
     ("quote", 0, ANY, |args| joined(args, |value| encodings::quoted(&value.shown()))),
     ("squote", 0, ANY, |args| joined(args, |value| format!("'{value}'"))),
-    ("cat", 0, ANY, |args| joined(args, Datum::shown)),
+    ("cat", 0, ANY, |args| joined(args, TemplateValue::shown)),
     ("plural", 3, 3, |args| Ok(args[usize::from(args[2].int()? != 1)].clone())),
     ("split", 2, 2, |args| split(args, -1, &args[1])),
     ("splitn", 3, 3, |args| split(args, args[1].int()?, &args[2])),
     ("splitList", 2, 2, |args| {
-        Ok(Datum::texts(split_list(args[0].text()?, args[1].text()?, -1)))
+        Ok(TemplateValue::string_list(split_list(args[0].text()?, args[1].text()?, -1)))
     }),
     ("toString", 1, 1, |args| text(args[0].shown())),
     ("fail", 1, 1, |args| Err(args[0].text()?.to_owned())),
@@ -233,10 +237,10 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("dir", 1, 1, |args| letters(args, words::folder)),
     ("clean", 1, 1, |args| letters(args, words::clean)),
     ("ext", 1, 1, |args| letters(args, words::extension)),
-    ("isAbs", 1, 1, |args| Ok(Datum::Bool(args[0].text()?.starts_with('/')))),
+    ("isAbs", 1, 1, |args| Ok(TemplateValue::Bool(args[0].text()?.starts_with('/')))),
     ("osBase", 1, 1, |args| letters(args, words::base)),
     ("osDir", 1, 1, |args| letters(args, words::folder)),
     ("osClean", 1, 1, |args| letters(args, words::clean)),
     ("osExt", 1, 1, |args| letters(args, words::extension)),
-    ("osIsAbs", 1, 1, |args| Ok(Datum::Bool(args[0].text()?.starts_with('/')))),
+    ("osIsAbs", 1, 1, |args| Ok(TemplateValue::Bool(args[0].text()?.starts_with('/')))),
 ];

@@ -4,7 +4,7 @@ use common::kubernetes::labels::{TargetLabelBuilder, name, namespace, text};
 use engine::discovery::{Target, join_host_port};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, Endpoints, Service};
 
-use super::{super::world::ClusterObjects, ports::CoveredPodPorts, service::labels};
+use super::{super::cluster_objects::ClusterObjects, ports::CoveredPodPorts, service::labels};
 
 /// Returns the service with the same name as the endpoints.
 pub(super) fn service<'w>(world: &'w ClusterObjects, endpoints: &Endpoints) -> Option<&'w Service> {

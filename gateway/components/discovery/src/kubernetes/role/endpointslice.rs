@@ -8,7 +8,7 @@ use k8s_openapi::api::{
     discovery::v1::{Endpoint, EndpointPort, EndpointSlice},
 };
 
-use super::{super::world::ClusterObjects, ports::CoveredPodPorts, service::labels};
+use super::{super::cluster_objects::ClusterObjects, ports::CoveredPodPorts, service::labels};
 
 /// The label that names the service of a slice.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";

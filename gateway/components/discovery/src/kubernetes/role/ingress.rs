@@ -4,7 +4,7 @@ use common::kubernetes::labels::{TargetLabelBuilder, namespace, text};
 use engine::discovery::Target;
 use k8s_openapi::api::networking::v1::{Ingress, IngressRule, IngressSpec};
 
-use super::super::world::ClusterObjects;
+use super::super::cluster_objects::ClusterObjects;
 
 /// Adds a target for each path.
 pub(super) fn add(world: &ClusterObjects, ingress: &Ingress, targets: &mut Vec<Target>) {

@@ -8,11 +8,11 @@ mod pod;
 mod ports;
 mod service;
 
-use common::kubernetes::{labels::namespace, pod::Pod};
+use common::kubernetes::{labels::namespace, pod::CachedPod};
 use engine::discovery::Target;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::world::ClusterObjects;
+use super::cluster_objects::ClusterObjects;
 pub(super) use pod::Memory;
 
 /// Selects objects by namespace and labels. Endpoints are selected by their service's labels.
@@ -23,7 +23,7 @@ pub type LabelLookup<'a> = &'a dyn Fn(&str) -> Option<&'a str>;
 
 /// The type of object to discover.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Role {
+pub enum DiscoveryRole {
     /// One target per address of each Endpoints object.
     #[keyword("endpoints")]
     Endpoints,
@@ -44,7 +44,7 @@ pub enum Role {
     Service,
 }
 
-impl Role {
+impl DiscoveryRole {
     /// The kinds of objects that the role needs to watch, including its own.
     pub fn needs(self) -> &'static [Self] {
         match self {
@@ -106,7 +106,8 @@ impl Role {
             }
             Self::Pod => {
                 let pods = world.pods.values();
-                let fits = |pod: &Pod| is_chosen(&pod.namespace, &|name| pod.labels.get(name));
+                let fits =
+                    |pod: &CachedPod| is_chosen(&pod.namespace, &|name| pod.labels.get(name));
                 for found in pods.filter(|found| fits(found)) {
                     pod::add(world, found, &mut targets);
                 }
@@ -123,7 +124,7 @@ impl Role {
 }
 
 /// Returns a pod's targets without node or namespace metadata.
-pub(crate) fn of_pod(pod: &Pod) -> Vec<Target> {
+pub(crate) fn of_pod(pod: &CachedPod) -> Vec<Target> {
     let mut targets = Vec::new();
     pod::add(&ClusterObjects::default(), pod, &mut targets);
     targets

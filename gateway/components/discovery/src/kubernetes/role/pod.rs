@@ -3,13 +3,13 @@
 use std::{collections::HashMap, sync::Arc};
 
 use common::kubernetes::{
-    pod::{Pod, labels},
+    pod::{CachedPod, labels},
     watch::{Objects, join},
 };
 use engine::discovery::{Target, join_host_port};
 use k8s_openapi::api::core::v1::{Namespace, Node};
 
-use super::super::world::ClusterObjects;
+use super::super::cluster_objects::ClusterObjects;
 
 /// Caches each pod's targets, because only a few of thousands of pods change at a time.
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(in super::super) struct Memory(HashMap<String, CachedTargets>);
 
 /// A pod's targets and the objects that they were built from.
 struct CachedTargets {
-    pod: Arc<Pod>,
+    pod: Arc<CachedPod>,
     node: Option<Arc<Node>>,
     namespace: Option<Arc<Namespace>>,
     targets: Vec<Target>,
@@ -70,7 +70,7 @@ fn is_same<T>(one: &Option<Arc<T>>, other: &Option<Arc<T>>) -> bool {
 }
 
 /// Adds the targets of a pod.
-pub(super) fn add(world: &ClusterObjects, pod: &Pod, targets: &mut Vec<Target>) {
+pub(super) fn add(world: &ClusterObjects, pod: &CachedPod, targets: &mut Vec<Target>) {
     // With a node selector, skip pods on other nodes.
     let is_elsewhere = world.nodes.is_some() && world.node(&pod.node).is_none();
     if pod.ip.is_empty() || is_elsewhere {

@@ -4,21 +4,21 @@ use std::collections::BTreeMap;
 
 use common::kubernetes::{
     labels::TargetLabelBuilder,
-    pod::{self, CachedContainer, CachedPort, Pod},
+    pod::{self, CachedContainer, CachedPod, CachedPort},
     watch::join,
 };
 use engine::discovery::{Target, join_host_port};
 
 /// The pods seen so far, with the ports that endpoints cover.
 #[derive(Default)]
-pub(super) struct CoveredPodPorts<'a>(BTreeMap<String, (&'a Pod, Vec<i32>)>);
+pub(super) struct CoveredPodPorts<'a>(BTreeMap<String, (&'a CachedPod, Vec<i32>)>);
 
 impl<'a> CoveredPodPorts<'a> {
     /// Adds a pod's labels to an endpoint target. `endpoint_protocol`, if given, overrides the
     /// container port's protocol.
     pub(super) fn meet(
         &mut self,
-        pod: &'a Pod,
+        pod: &'a CachedPod,
         port: Option<i32>,
         endpoint_protocol: Option<&str>,
         target: &TargetLabelBuilder,

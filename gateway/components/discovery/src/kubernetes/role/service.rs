@@ -4,7 +4,7 @@ use common::kubernetes::labels::{TargetLabelBuilder, name, namespace, text};
 use engine::discovery::{Target, join_host_port};
 use k8s_openapi::api::core::v1::Service;
 
-use super::super::world::ClusterObjects;
+use super::super::cluster_objects::ClusterObjects;
 
 /// Returns the labels shared by all targets of a service.
 pub(super) fn labels(service: &Service) -> TargetLabelBuilder {

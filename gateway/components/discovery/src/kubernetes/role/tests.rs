@@ -95,7 +95,7 @@ fn with_metadata(world: ClusterObjects) -> ClusterObjects {
 type LabelMap = BTreeMap<String, String>;
 
 /// Returns the targets sorted by address, without the `__meta_kubernetes_` prefix.
-fn targets(role: Role, world: &ClusterObjects) -> Vec<LabelMap> {
+fn targets(role: DiscoveryRole, world: &ClusterObjects) -> Vec<LabelMap> {
     let mut targets = role.targets(world);
     targets.sort();
     let shown = |target: &Target| -> LabelMap {
@@ -142,7 +142,7 @@ fn joined(parts: &[&[(&str, &str)]]) -> LabelMap {
 
 #[test]
 fn node_target_uses_preferred_address() {
-    let found = targets(Role::Node, &with_metadata(world()));
+    let found = targets(DiscoveryRole::Node, &with_metadata(world()));
     let expected = shown(&[
         ("__address__", "10.0.0.1:10250"),
         ("instance", "n1"),
@@ -160,7 +160,7 @@ fn node_target_uses_preferred_address() {
         nodes: Some(objects(nowhere)),
         ..ClusterObjects::default()
     };
-    assert!(targets(Role::Node, &world).is_empty());
+    assert!(targets(DiscoveryRole::Node, &world).is_empty());
 }
 
 #[test]
@@ -176,13 +176,16 @@ fn service_has_one_target_per_port() {
         ("service_port_protocol", "TCP"),
     ];
     let expected = joined(&[&common, &OF_SERVICE]);
-    assert_eq!(targets(Role::Service, &world()), [expected]);
+    assert_eq!(targets(DiscoveryRole::Service, &world()), [expected]);
     let team = [
         ("namespace_label_team", "red"),
         ("namespace_labelpresent_team", "true"),
     ];
     let with_team = joined(&[&common, &OF_SERVICE, &team]);
-    assert_eq!(targets(Role::Service, &with_metadata(world())), [with_team]);
+    assert_eq!(
+        targets(DiscoveryRole::Service, &with_metadata(world())),
+        [with_team]
+    );
     let mut external = service();
     external["spec"]["type"] = "ExternalName".into();
     external["spec"]["externalName"] = "web.example.com".into();
@@ -190,14 +193,14 @@ fn service_has_one_target_per_port() {
         services: objects(json!([external])),
         ..ClusterObjects::default()
     };
-    let found = targets(Role::Service, &world).remove(0);
+    let found = targets(DiscoveryRole::Service, &world).remove(0);
     assert_eq!(found["service_external_name"], "web.example.com");
     assert!(!found.contains_key("service_cluster_ip"));
 }
 
 #[test]
 fn pod_has_one_target_per_container_port() {
-    let found = targets(Role::Pod, &world());
+    let found = targets(DiscoveryRole::Pod, &world());
     let places: Vec<_> = found
         .iter()
         .map(|target| (&*target["__address__"], &*target["pod_container_name"]))
@@ -226,7 +229,7 @@ fn pod_has_one_target_per_container_port() {
     assert_eq!(found[0]["pod_container_init"], "true");
     assert_eq!(found[0]["pod_container_id"], "");
 
-    let attached = targets(Role::Pod, &with_metadata(world()));
+    let attached = targets(DiscoveryRole::Pod, &with_metadata(world()));
     assert_eq!(attached.len(), 4);
     assert_eq!(attached[0]["node_label_zone"], "a");
     assert_eq!(attached[0]["node_name"], "n1");
@@ -236,14 +239,14 @@ fn pod_has_one_target_per_container_port() {
         nodes: Some(Objects::new()),
         ..world()
     };
-    assert!(targets(Role::Pod, &elsewhere).is_empty());
+    assert!(targets(DiscoveryRole::Pod, &elsewhere).is_empty());
     let mut starting = pod();
     starting["status"]["podIP"] = Value::Null;
     let starting = ClusterObjects {
         pods: objects(json!([starting])),
         ..ClusterObjects::default()
     };
-    assert!(targets(Role::Pod, &starting).is_empty());
+    assert!(targets(DiscoveryRole::Pod, &starting).is_empty());
 }
 
 #[test]
@@ -262,7 +265,7 @@ fn endpoints_include_other_pod_ports() {
         endpoints: objects(endpoints),
         ..world()
     };
-    let found = targets(Role::Endpoints, &world);
+    let found = targets(DiscoveryRole::Endpoints, &world);
     let common = [
         ("namespace", "shop"),
         ("endpoints_name", "web"),
@@ -299,7 +302,7 @@ fn endpoints_include_other_pod_ports() {
     assert_eq!(found[2]["endpoint_ready"], "false");
     assert_eq!(found[2]["endpoint_hostname"], "late");
 
-    let attached = targets(Role::Endpoints, &with_metadata(world));
+    let attached = targets(DiscoveryRole::Endpoints, &with_metadata(world));
     let zones: Vec<_> = attached
         .iter()
         .map(|target| target.get("node_label_zone").map(String::as_str))
@@ -331,13 +334,13 @@ fn secondary_ip_family_slices_are_skipped() {
         slices: objects(slices.clone()),
         ..world()
     };
-    assert_eq!(targets(Role::EndpointSlice, &single).len(), 4);
+    assert_eq!(targets(DiscoveryRole::EndpointSlice, &single).len(), 4);
     let world = ClusterObjects {
         slices: objects(slices),
         services: objects(json!([dual])),
         ..world()
     };
-    let found = targets(Role::EndpointSlice, &world);
+    let found = targets(DiscoveryRole::EndpointSlice, &world);
     let own = [
         ("__address__", "10.1.0.1:8080"),
         ("namespace", "shop"),
@@ -413,7 +416,7 @@ fn ingress_has_one_target_per_path() {
         ])
     };
     assert_eq!(
-        targets(Role::Ingress, &world),
+        targets(DiscoveryRole::Ingress, &world),
         [
             target("a.b.example.com", "http", "/"),
             target("shop.example.com", "https", "/"),

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use common::{go_json, go_text};
 use serde_json::{Map, Value as Json};
 
-use super::{Node, is_equal};
+use super::{JmesPathNode, is_equal};
 
 /// Function names with their minimum and maximum number of arguments.
 const FUNCTIONS: [(&str, usize, usize); 41] = [
@@ -69,10 +69,10 @@ pub(super) enum CallError {
 
 /// A function argument.
 #[derive(Clone, Debug)]
-pub(super) enum Argument<'n> {
+pub(super) enum FunctionArgument<'n> {
     Value(Json),
     /// An `&expression`, evaluated on each element.
-    By(&'n Node),
+    By(&'n JmesPathNode),
 }
 
 /// Looks up a function and checks the number of arguments.
@@ -90,16 +90,18 @@ pub(super) fn find(name: &str, arguments: usize) -> Result<&'static str, CallErr
 }
 
 /// Calls a function. Returns `None` if an argument has the wrong type.
-pub(super) fn call(name: &str, given: &[Argument<'_>]) -> Option<Json> {
+pub(super) fn call(name: &str, given: &[FunctionArgument<'_>]) -> Option<Json> {
     let given = match given {
-        [Argument::Value(items), Argument::By(by)] => return call_by(name, items, by),
-        [Argument::By(by), Argument::Value(items)] if name == "map" => {
+        [FunctionArgument::Value(items), FunctionArgument::By(by)] => {
+            return call_by(name, items, by);
+        }
+        [FunctionArgument::By(by), FunctionArgument::Value(items)] if name == "map" => {
             let found = items.as_array()?.iter().map(|item| by.eval(item));
             return found.collect::<Option<Vec<_>>>().map(Json::Array);
         }
         given => given.iter().map(|argument| match argument {
-            Argument::Value(value) => Some(value),
-            Argument::By(_) => None,
+            FunctionArgument::Value(value) => Some(value),
+            FunctionArgument::By(_) => None,
         }),
     };
     let given = given.collect::<Option<Vec<_>>>()?;
@@ -137,7 +139,7 @@ pub(super) fn call(name: &str, given: &[Argument<'_>]) -> Option<Json> {
 }
 
 /// Functions that evaluate an expression on each element of a list.
-fn call_by(name: &str, items: &Json, by: &Node) -> Option<Json> {
+fn call_by(name: &str, items: &Json, by: &JmesPathNode) -> Option<Json> {
     let items = items.as_array()?;
     let keys = items.iter().map(|item| by.eval(item));
     let keys = keys.collect::<Option<Vec<_>>>()?;

@@ -9,7 +9,7 @@ use protos::{
     json, resources,
 };
 
-use super::push::{ENTRY_BYTES, PAIR_BYTES, Push};
+use super::push::{DecodedPush, ENTRY_BYTES, PAIR_BYTES};
 
 /// The resource attributes that Loki indexes as labels by default.
 const INDEXED: [&str; 18] = [
@@ -85,7 +85,7 @@ fn weigh_pairs<'a>(prefix_bytes: u64, attributes: impl Iterator<Item = Attribute
 }
 
 /// Converts a validated request to streams.
-pub(super) fn read(body: &[u8], now: i64) -> Push {
+pub(super) fn read(body: &[u8], now: i64) -> DecodedPush {
     let streams = resources(body).map(|resource| {
         let (labels, of_resource) = labels(resource);
         let mut entries = Vec::new();
@@ -108,11 +108,11 @@ pub(super) fn read(body: &[u8], now: i64) -> Push {
         }
         Stream { labels, entries }
     });
-    Push {
+    DecodedPush {
         streams: streams
             .filter(|stream| !stream.entries.is_empty())
             .collect(),
-        ..Push::default()
+        ..DecodedPush::default()
     }
 }
 

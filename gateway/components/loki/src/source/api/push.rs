@@ -30,7 +30,7 @@ pub(super) struct JsonError(#[source] serde_json::Error);
 
 /// The contents of a request.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Push {
+pub(super) struct DecodedPush {
     pub(super) streams: Vec<Stream>,
     /// The first reason for which a stream was refused.
     pub(super) fault: Option<String>,
@@ -79,8 +79,8 @@ pub(super) fn weigh_raw(body: &[u8]) -> u64 {
 }
 
 /// Parses a protobuf request that [`weigh_protobuf`] has validated.
-pub(super) fn read_protobuf(body: &[u8]) -> Push {
-    let mut push = Push::default();
+pub(super) fn read_protobuf(body: &[u8]) -> DecodedPush {
+    let mut push = DecodedPush::default();
     for stream in protos::loki::streams(body) {
         let entries = stream.entries().map(|entry| Entry {
             timestamp_nanoseconds: entry.timestamp_nanoseconds(),
@@ -101,11 +101,11 @@ pub(super) fn read_protobuf(body: &[u8]) -> Push {
 ///
 /// # Errors
 /// If it is not a valid push request.
-pub(super) fn read_json(body: &[u8]) -> Result<Push, JsonError> {
+pub(super) fn read_json(body: &[u8]) -> Result<DecodedPush, JsonError> {
     // Invalid UTF-8 in a line is replaced instead of failing the request.
     let text = String::from_utf8_lossy(body);
-    let request: Request = serde_json::from_str(&text).map_err(JsonError)?;
-    let mut push = Push::default();
+    let request: JsonPushRequest = serde_json::from_str(&text).map_err(JsonError)?;
+    let mut push = DecodedPush::default();
     for stream in request.streams.unwrap_or_default() {
         let labels = match stream.labels {
             Some(text) => labels::read(&text).map_err(|error| error.to_string()),
@@ -119,7 +119,7 @@ pub(super) fn read_json(body: &[u8]) -> Result<Push, JsonError> {
     Ok(push)
 }
 
-impl Push {
+impl DecodedPush {
     fn add(&mut self, labels: Result<Labels, String>, entries: Vec<Entry>) {
         let labels = labels.and_then(|labels| {
             for (name, _) in labels.iter() {
@@ -158,7 +158,7 @@ fn check_name(name: &str) -> Result<(), String> {
 }
 
 #[derive(Deserialize)]
-struct Request {
+struct JsonPushRequest {
     #[serde(alias = "Streams")]
     streams: Option<Vec<JsonStream>>,
 }
@@ -166,11 +166,11 @@ struct Request {
 #[derive(Deserialize)]
 struct JsonStream {
     stream: Option<JsonLabels>,
-    values: Option<Vec<Option<Value>>>,
+    values: Option<Vec<Option<JsonEntry>>>,
     /// The legacy form of `stream`.
     labels: Option<String>,
     /// The legacy form of `values`.
-    entries: Option<Vec<OldValue>>,
+    entries: Option<Vec<LegacyEntry>>,
 }
 
 /// Labels with values of any JSON type. Some clients send numbers, and Loki uses their JSON text.
@@ -189,7 +189,7 @@ impl JsonLabels {
 
 impl<'de> Deserialize<'de> for JsonLabels {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Pairs(plain)).map(Self)
+        deserializer.deserialize_map(PairsVisitor(plain)).map(Self)
     }
 }
 
@@ -207,9 +207,9 @@ fn string(value: &RawValue) -> Result<String, serde_json::Error> {
 }
 
 /// Deserializes an object into pairs, and converts the values with the given function.
-struct Pairs(fn(&RawValue) -> Result<String, serde_json::Error>);
+struct PairsVisitor(fn(&RawValue) -> Result<String, serde_json::Error>);
 
-impl<'de> Visitor<'de> for Pairs {
+impl<'de> Visitor<'de> for PairsVisitor {
     type Value = Vec<(String, String)>;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -227,19 +227,19 @@ impl<'de> Visitor<'de> for Pairs {
 }
 
 #[derive(Deserialize)]
-struct Metadata(#[serde(deserialize_with = "metadata")] Vec<(String, String)>);
+struct JsonMetadata(#[serde(deserialize_with = "metadata")] Vec<(String, String)>);
 
 fn metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(String, String)>, D::Error> {
-    from.deserialize_map(Pairs(string))
+    from.deserialize_map(PairsVisitor(string))
 }
 
 /// `["<nanoseconds>", "<line>", {"<name>": "<value>"}]`
-struct Value(Entry);
+struct JsonEntry(Entry);
 
-impl<'de> Deserialize<'de> for Value {
+impl<'de> Deserialize<'de> for JsonEntry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Parts;
-        impl<'de> Visitor<'de> for Parts {
+        struct EntryParts;
+        impl<'de> Visitor<'de> for EntryParts {
             type Value = Entry;
 
             fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -251,7 +251,7 @@ impl<'de> Deserialize<'de> for Value {
                     .next_element()?
                     .ok_or_else(|| A::Error::invalid_length(0, &self))?;
                 let line: String = parts.next_element()?.unwrap_or_default();
-                let metadata: Option<Metadata> = parts.next_element()?;
+                let metadata: Option<JsonMetadata> = parts.next_element()?;
                 while parts.next_element::<IgnoredAny>()?.is_some() {}
                 let timestamp_nanoseconds = time.parse().map_err(|_| {
                     A::Error::custom(format!(
@@ -265,23 +265,23 @@ impl<'de> Deserialize<'de> for Value {
                 })
             }
         }
-        deserializer.deserialize_seq(Parts).map(Self)
+        deserializer.deserialize_seq(EntryParts).map(Self)
     }
 }
 
 /// `{"ts": "<RFC 3339>", "line": "<line>"}`
-struct OldValue(Entry);
+struct LegacyEntry(Entry);
 
-impl<'de> Deserialize<'de> for OldValue {
+impl<'de> Deserialize<'de> for LegacyEntry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
-        struct Fields {
+        struct LegacyEntryFields {
             #[serde(alias = "timestamp")]
             ts: String,
             #[serde(default)]
             line: String,
         }
-        let Fields { ts, line } = Fields::deserialize(deserializer)?;
+        let LegacyEntryFields { ts, line } = LegacyEntryFields::deserialize(deserializer)?;
         let timestamp_nanoseconds = common::time::parse_rfc3339(&ts).ok_or_else(|| {
             D::Error::custom(format!("timestamp {ts:?} is not in RFC 3339 format"))
         })?;
@@ -378,7 +378,7 @@ mod tests {
         );
         assert_eq!(read_json(body.as_bytes()).unwrap().streams, [expected]);
         for empty in ["{}", r#"{"streams": null}"#] {
-            assert_eq!(read_json(empty.as_bytes()).unwrap(), Push::default());
+            assert_eq!(read_json(empty.as_bytes()).unwrap(), DecodedPush::default());
         }
     }
 

@@ -3,20 +3,22 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{blocks::http_server::Receiver, identity::Identification, sharding::ShardRouter};
+use common::{
+    blocks::http_server::HttpRequestHandler, identity::ClientIdentifier, sharding::ShardRouter,
+};
 use engine::{
     batch::{
         Batch, Codec, Context, Effects, Entry, Labels, Loki, MemoryBudget, Payload, Refusal,
-        Stream, Tenant, With,
+        Stream, Tenant, WithEffects,
     },
     delivery::{Accepted, Intake},
     graph::Fanout,
     net::{
-        answer::{self, Answer, plain},
-        body::{self, Pace},
-        share::Share,
+        body::{self, PacedBodyReader},
+        reservation::RequestReservation,
+        response::{self, Answer, plain},
     },
-    relabel::{Rules, Scratch},
+    relabel::{RelabelRules, RelabelScratch},
 };
 use http::{
     HeaderMap, HeaderValue, Method, Response, StatusCode,
@@ -32,7 +34,7 @@ use protos::{Signal, prometheus::LabelSet, status::Status};
 use super::{
     super::UniqueTimestamps,
     otlp,
-    push::{self, Push},
+    push::{self, DecodedPush},
     sharding,
 };
 use crate::{
@@ -45,14 +47,14 @@ use crate::{
 const NO_LABELS: &str = "a stream has no labels, and needs at least one";
 
 /// Handles requests.
-pub(super) struct Service {
-    pub(super) identification: Identification,
+pub(super) struct PushService {
+    pub(super) identification: ClientIdentifier,
     pub(super) router: Option<ShardRouter>,
     pub(super) intake: Intake,
     pub(super) outputs: Fanout,
     pub(super) memory: MemoryBudget,
     pub(super) labels: Labels,
-    pub(super) rules: Rules,
+    pub(super) rules: RelabelRules,
     /// Whether the timestamps in requests are kept.
     pub(super) keeps_time: bool,
     pub(super) body_max: u64,
@@ -63,7 +65,7 @@ pub(super) struct Service {
 
 /// The request format of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum PushFormat {
     /// Push requests.
     Push,
     /// Plain text lines.
@@ -72,17 +74,17 @@ enum Form {
     Otlp,
 }
 
-impl Receiver for Service {
+impl HttpRequestHandler for PushService {
     async fn answer(&self, head: &Parts, body: Incoming) -> Answer {
         let form = match head.uri.path() {
             "/ready" => return plain(StatusCode::OK, "ready"),
-            "/loki/api/v1/push" | "/api/v1/push" | "/api/prom/push" => Form::Push,
-            "/loki/api/v1/raw" | "/api/v1/raw" => Form::Raw,
-            "/otlp/v1/logs" => Form::Otlp,
+            "/loki/api/v1/push" | "/api/v1/push" | "/api/prom/push" => PushFormat::Push,
+            "/loki/api/v1/raw" | "/api/v1/raw" => PushFormat::Raw,
+            "/otlp/v1/logs" => PushFormat::Otlp,
             _ => return plain(StatusCode::NOT_FOUND, "404 page not found\n"),
         };
         if head.method != Method::POST {
-            return answer::only_post();
+            return response::only_post();
         }
         match self.take(form, &head.headers, body).await {
             Ok(Accepted { message: None, .. }) => {
@@ -100,10 +102,10 @@ impl Receiver for Service {
     }
 }
 
-impl Service {
+impl PushService {
     async fn take<B: Body<Data = Bytes> + Unpin>(
         &self,
-        form: Form,
+        form: PushFormat,
         headers: &HeaderMap,
         body: B,
     ) -> Result<Accepted, Refusal> {
@@ -112,14 +114,14 @@ impl Service {
         let tenant = sender.tenant;
         let read = self.read(form, &tenant, headers, body).await;
         let (push, share) = read.map_err(|refusal| self.refuse(&tenant, refusal))?;
-        let Push {
+        let DecodedPush {
             streams,
             fault,
             refused,
             dropped,
         } = push;
         let reason = match form {
-            Form::Otlp => "invalid",
+            PushFormat::Otlp => "invalid",
             _ => "invalid_labels",
         };
         self.intake.refused(Signal::Logs, &tenant, reason, refused);
@@ -141,14 +143,14 @@ impl Service {
                 ..Context::default()
             };
             let payload = Payload::Loki(loki);
-            let with = With {
+            let with = WithEffects {
                 consumer: self.outputs.clone(),
                 appends: Vec::new(),
                 effects,
             };
             let (router, batch) = (self.router.as_ref(), Batch { context, payload });
             let submitted = sharding::submit(router, &self.intake, &with, batch, dropped > 0);
-            accepted = answer::within(self.write_timeout, submitted).await?;
+            accepted = response::within(self.write_timeout, submitted).await?;
             self.written
                 .inc_by(entries - accepted.rejected.min(entries));
         }
@@ -164,24 +166,24 @@ impl Service {
 
     async fn read<B: Body<Data = Bytes> + Unpin>(
         &self,
-        form: Form,
+        form: PushFormat,
         tenant: &Tenant,
         headers: &HeaderMap,
         body: B,
-    ) -> Result<(Push, Share), Refusal> {
+    ) -> Result<(DecodedPush, RequestReservation), Refusal> {
         let codec = content_encoding(form, headers)?;
-        let mut share = Share::for_tenant(self.memory.clone(), tenant);
-        let mut pace = Pace::new(body, self.read_timeout);
+        let mut share = RequestReservation::for_tenant(self.memory.clone(), tenant);
+        let mut pace = PacedBodyReader::new(body, self.read_timeout);
         let body = share.read_body(&mut pace, self.body_max).await?;
         let kind = body::media_type(headers);
-        let is_json = form != Form::Raw && kind.eq_ignore_ascii_case("application/json");
+        let is_json = form != PushFormat::Raw && kind.eq_ignore_ascii_case("application/json");
         let codecs: &[Codec] = match (form, is_json, codec) {
-            (Form::Otlp, _, Codec::Identity) => &[],
-            (Form::Otlp, ..) => &[codec],
+            (PushFormat::Otlp, _, Codec::Identity) => &[],
+            (PushFormat::Otlp, ..) => &[codec],
             // Protobuf is always Snappy-compressed, inside any other content encoding.
-            (Form::Push, false, Codec::Identity | Codec::Snappy) => &[Codec::Snappy],
-            (Form::Push, false, Codec::Gzip) => &[Codec::Gzip, Codec::Snappy],
-            (Form::Push, false, _) => &[Codec::Deflate, Codec::Snappy],
+            (PushFormat::Push, false, Codec::Identity | Codec::Snappy) => &[Codec::Snappy],
+            (PushFormat::Push, false, Codec::Gzip) => &[Codec::Gzip, Codec::Snappy],
+            (PushFormat::Push, false, _) => &[Codec::Deflate, Codec::Snappy],
             (_, _, Codec::Gzip) => &[Codec::Gzip],
             (_, _, Codec::Deflate) => &[Codec::Deflate],
             // As in Alloy, a declared Snappy encoding is ignored for JSON and text.
@@ -189,11 +191,11 @@ impl Service {
         };
         let mut plain = body;
         for codec in codecs {
-            let inflated = codec.inflate(&plain, self.body_max, &mut |bytes| share.take(bytes));
+            let inflated = codec.inflate(&plain, self.body_max, &mut |bytes| share.try_grow(bytes));
             plain = inflated.map_err(|error| share.undo(&error))?.bytes;
         }
         let malformed = |message: String| Refusal::invalid("malformed", message);
-        if (form, is_json) == (Form::Otlp, true) {
+        if (form, is_json) == (PushFormat::Otlp, true) {
             let held = share.bytes();
             let translated =
                 share.translate(plain.len(), |budget| otlp::read_json(&plain, budget))?;
@@ -201,27 +203,27 @@ impl Service {
             plain = translated.into();
         }
         let mut invalid = None;
-        if form == Form::Otlp {
+        if form == PushFormat::Otlp {
             let accepted = otlp::accept(&plain).map_err(malformed)?;
             plain = accepted.body.map_or(plain, Bytes::from);
             invalid = accepted.reason.map(|reason| (accepted.rejected, reason));
         }
         let weight = match (form, is_json) {
-            (Form::Otlp, _) => otlp::weigh(&plain),
-            (Form::Push, false) => push::weigh_protobuf(&plain).map_err(malformed)?,
-            (Form::Push, true) => push::weigh_json(&plain),
-            (Form::Raw, _) => push::weigh_raw(&plain),
+            (PushFormat::Otlp, _) => otlp::weigh(&plain),
+            (PushFormat::Push, false) => push::weigh_protobuf(&plain).map_err(malformed)?,
+            (PushFormat::Push, true) => push::weigh_json(&plain),
+            (PushFormat::Raw, _) => push::weigh_raw(&plain),
         };
         share.reserve(weight)?;
         let mut times = UniqueTimestamps::default();
         times.catch_up();
         let mut push = match (form, is_json) {
-            (Form::Raw, _) => return Ok((self.raw(&plain, times), share)),
-            (Form::Otlp, _) => otlp::read(&plain, now()),
-            (Form::Push, true) => {
+            (PushFormat::Raw, _) => return Ok((self.raw(&plain, times), share)),
+            (PushFormat::Otlp, _) => otlp::read(&plain, now()),
+            (PushFormat::Push, true) => {
                 push::read_json(&plain).map_err(|error| malformed(error.to_string()))?
             }
-            (Form::Push, false) => push::read_protobuf(&plain),
+            (PushFormat::Push, false) => push::read_protobuf(&plain),
         };
         // Each stream gets a copy of the configured labels and of the tenant.
         let added = self.labels.iter().chain([(TENANT, tenant.as_str())]);
@@ -236,8 +238,13 @@ impl Service {
     }
 
     /// Adds the configured labels, applies relabeling, and sets timestamps.
-    fn finish(&self, mut push: Push, tenant: &Tenant, mut times: UniqueTimestamps) -> Push {
-        let (mut set, mut scratch) = (LabelSet::new(), Scratch::default());
+    fn finish(
+        &self,
+        mut push: DecodedPush,
+        tenant: &Tenant,
+        mut times: UniqueTimestamps,
+    ) -> DecodedPush {
+        let (mut set, mut scratch) = (LabelSet::new(), RelabelScratch::default());
         let streams = std::mem::take(&mut push.streams);
         for Stream { labels, entries } in streams {
             let mut all = labels;
@@ -266,7 +273,7 @@ impl Service {
     }
 
     /// Converts plain text to entries with the time of arrival.
-    fn raw(&self, text: &[u8], mut times: UniqueTimestamps) -> Push {
+    fn raw(&self, text: &[u8], mut times: UniqueTimestamps) -> DecodedPush {
         let text = String::from_utf8_lossy(text);
         let lines = text.split('\n').map(|line| line.trim_end_matches('\r'));
         let lines = lines.filter(|line| !line.is_empty());
@@ -281,9 +288,9 @@ impl Service {
             labels: self.labels.clone(),
             entries,
         };
-        Push {
+        DecodedPush {
             streams: vec![stream],
-            ..Push::default()
+            ..DecodedPush::default()
         }
     }
 }
@@ -303,11 +310,11 @@ fn stamp(entries: &mut [Entry], times: &mut UniqueTimestamps) {
     }
 }
 
-fn content_encoding(form: Form, headers: &HeaderMap) -> Result<Codec, Refusal> {
+fn content_encoding(form: PushFormat, headers: &HeaderMap) -> Result<Codec, Refusal> {
     let name = headers.get(CONTENT_ENCODING);
     let name = name.map_or(Ok(""), |value| value.to_str()).unwrap_or("?");
     let (codecs, others) = match form {
-        Form::Otlp => (&[Codec::Gzip, Codec::Zstd, Codec::Lz4], "gzip, zstd or lz4"),
+        PushFormat::Otlp => (&[Codec::Gzip, Codec::Zstd, Codec::Lz4], "gzip, zstd or lz4"),
         _ => (
             &[Codec::Snappy, Codec::Gzip, Codec::Deflate],
             "snappy, gzip or deflate",
@@ -323,9 +330,9 @@ fn content_encoding(form: Form, headers: &HeaderMap) -> Result<Codec, Refusal> {
 }
 
 /// Builds the error response for a request format.
-fn refuse(form: Form, refusal: &Refusal) -> Answer {
-    let mut answer = answer::refuse(refusal);
-    if form == Form::Otlp {
+fn refuse(form: PushFormat, refusal: &Refusal) -> Answer {
+    let mut answer = response::refuse(refusal);
+    if form == PushFormat::Otlp {
         // The HTTP status carries the code.
         let words = Status::new(0, refusal.message.as_ref());
         *answer.body_mut() = Full::new(words.encode());

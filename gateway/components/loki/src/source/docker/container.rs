@@ -7,7 +7,7 @@ use engine::{
     batch::Entry,
     discovery::Target,
     graph::ComponentError,
-    net::{client::Body, dial::sentence},
+    net::{client::PooledBody, dial::sentence},
 };
 use http_body_util::BodyExt;
 use tokio::time::{sleep, timeout};
@@ -15,12 +15,12 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{
     super::{
-        labeler::Labeler,
-        pending::{Line, Pending},
+        labeler::EntryLabeler,
+        pending::{PendingEntries, PendingLine},
         resume::{ResumeFilter, since},
     },
     SharedState,
-    output::{DockerLine, InvalidStreamError, LogDecoder, Stream},
+    output::{DockerLine, InvalidStreamError, LogDecoder, OutputStream},
 };
 
 /// How often to check whether a stopped container has restarted.
@@ -36,7 +36,7 @@ const DISORDER: u64 = NANOSECONDS;
 const NANOSECONDS: u64 = 1_000_000_000;
 
 /// The reader of one container.
-pub(super) struct Container<'w> {
+pub(super) struct ContainerTailer<'w> {
     shared: &'w SharedState,
     id: String,
     /// Stdout and stderr. `None` if relabeling drops the stream.
@@ -46,7 +46,7 @@ pub(super) struct Container<'w> {
 /// The state of stdout or stderr.
 struct StreamState {
     key: u64,
-    pending: Pending<2>,
+    pending: PendingEntries<2>,
     seen: ResumeFilter,
 }
 
@@ -58,7 +58,7 @@ struct ContainerState {
     times: (Option<String>, Option<String>),
 }
 
-impl<'w> Container<'w> {
+impl<'w> ContainerTailer<'w> {
     /// Creates the reader for a target.
     ///
     /// # Errors
@@ -71,7 +71,7 @@ impl<'w> Container<'w> {
         let stream_state = |name: &str| {
             let arguments = &shared.component.arguments;
             let mut labels =
-                Labeler::new(arguments.labels.clone(), arguments.relabel_rules.clone());
+                EntryLabeler::new(arguments.labels.clone(), arguments.relabel_rules.clone());
             let set = labels.begin();
             // Configured labels take precedence over target labels.
             for (name, value) in target
@@ -93,7 +93,7 @@ impl<'w> Container<'w> {
             if let (None, Some(seconds)) = (position.get(), imported) {
                 position.set([seconds.saturating_mul(NANOSECONDS), 0]);
             }
-            let pending = Pending::new(shared.outlet.clone(), (*labels).clone(), position);
+            let pending = PendingEntries::new(shared.outlet.clone(), (*labels).clone(), position);
             Ok::<_, wal::Error>(Some(StreamState {
                 key,
                 pending,
@@ -259,7 +259,7 @@ impl<'w> Container<'w> {
 
     /// Returns the next chunk, or `None` at the end. Flushes buffered entries when no data is
     /// ready.
-    async fn next(&mut self, body: &mut Body) -> Result<Option<bytes::Bytes>, String> {
+    async fn next(&mut self, body: &mut PooledBody) -> Result<Option<bytes::Bytes>, String> {
         loop {
             let mut stream_states = self.streams.iter().flatten();
             // Batch the data that is available immediately.
@@ -291,8 +291,8 @@ impl<'w> Container<'w> {
     async fn ingest(&mut self, found: DockerLine) {
         let DockerLine { stream, time, line } = found;
         let stream_state = match stream {
-            Stream::Out => &mut self.streams[0],
-            Stream::Error => &mut self.streams[1],
+            OutputStream::Out => &mut self.streams[0],
+            OutputStream::Error => &mut self.streams[1],
         };
         let Some(stream_state) = stream_state else {
             return;
@@ -307,7 +307,7 @@ impl<'w> Container<'w> {
                 metadata: Vec::new(),
             };
             let end = stream_state.seen.last();
-            stream_state.pending.add(Line { entry, end });
+            stream_state.pending.add(PendingLine { entry, end });
             let taken = stream_state.pending.forward_full().await;
             self.shared.entries.inc_by(taken as u64);
             if taken > 0 {

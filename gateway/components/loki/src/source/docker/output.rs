@@ -23,7 +23,7 @@ const HEADER_BYTES: usize = 8;
 
 /// Stdout or stderr. A TTY has only stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stream {
+pub(super) enum OutputStream {
     Out,
     Error,
 }
@@ -31,7 +31,7 @@ pub(super) enum Stream {
 /// A line with its Unix time in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DockerLine {
-    pub(super) stream: Stream,
+    pub(super) stream: OutputStream,
     pub(super) time: i64,
     pub(super) line: String,
 }
@@ -93,8 +93,8 @@ impl LogDecoder {
             let rest = &self.buffer[self.start..];
             let (stream, header, length) = if self.has_terminal {
                 match rest.iter().position(|byte| *byte == b'\n') {
-                    Some(end) => (Stream::Out, 0, end + 1),
-                    None if rest.len() > LINE_BYTES_MAX => (Stream::Out, 0, rest.len()),
+                    Some(end) => (OutputStream::Out, 0, end + 1),
+                    None if rest.len() > LINE_BYTES_MAX => (OutputStream::Out, 0, rest.len()),
                     None => return Ok(None),
                 }
             } else {
@@ -106,8 +106,8 @@ impl LogDecoder {
                 };
                 let length = u32::from_be_bytes(length) as usize;
                 let stream = match stream {
-                    1 => Stream::Out,
-                    2 => Stream::Error,
+                    1 => OutputStream::Out,
+                    2 => OutputStream::Error,
                     _ => return Err(InvalidStreamError),
                 };
                 if length > CHUNK_BYTES_MAX {
@@ -128,15 +128,15 @@ impl LogDecoder {
     pub(super) fn rest(&mut self) -> Vec<DockerLine> {
         if self.has_terminal {
             let rest = self.buffer.split_off(self.start);
-            self.add(Stream::Out, &rest);
+            self.add(OutputStream::Out, &rest);
         }
-        self.end(Stream::Out);
-        self.end(Stream::Error);
+        self.end(OutputStream::Out);
+        self.end(OutputStream::Error);
         self.found.drain(..).collect()
     }
 
     /// Appends a chunk to the incomplete line, or starts a new line.
-    fn add(&mut self, stream: Stream, chunk: &[u8]) {
+    fn add(&mut self, stream: OutputStream, chunk: &[u8]) {
         let space = chunk.iter().position(|byte| *byte == b' ');
         let time = space.and_then(|at| parse_rfc3339(std::str::from_utf8(&chunk[..at]).ok()?));
         let text = match (time, space) {
@@ -182,7 +182,7 @@ impl LogDecoder {
     }
 
     /// Completes the current line of a stream.
-    fn end(&mut self, stream: Stream) {
+    fn end(&mut self, stream: OutputStream) {
         let Some(PartialLine { time, mut text, .. }) = self.open[stream as usize].take() else {
             return;
         };
@@ -265,7 +265,7 @@ mod tests {
         has_terminal: bool,
         bytes: &[u8],
         size: usize,
-    ) -> Result<Vec<(Stream, String)>, InvalidStreamError> {
+    ) -> Result<Vec<(OutputStream, String)>, InvalidStreamError> {
         let mut output = LogDecoder::new(has_terminal);
         let mut found = Vec::new();
         for chunk in bytes.chunks(size) {
@@ -286,16 +286,19 @@ mod tests {
         bytes.extend(frame(1, &format!("{TIME} line\n")));
         bytes.extend(frame(2, &format!("{TIME} \n")));
         let expected = [
-            (Stream::Out, "one".to_owned()),
-            (Stream::Error, "other".to_owned()),
-            (Stream::Out, "long line".to_owned()),
-            (Stream::Error, String::new()),
+            (OutputStream::Out, "one".to_owned()),
+            (OutputStream::Error, "other".to_owned()),
+            (OutputStream::Out, "long line".to_owned()),
+            (OutputStream::Error, String::new()),
         ];
         for size in 1..=bytes.len() {
             assert_eq!(read(false, &bytes, size).unwrap(), expected, "by {size}");
         }
         let terminal = format!("{TIME} a\r\n{TIME} b\n");
-        let expected = [(Stream::Out, "a".to_owned()), (Stream::Out, "b".to_owned())];
+        let expected = [
+            (OutputStream::Out, "a".to_owned()),
+            (OutputStream::Out, "b".to_owned()),
+        ];
         for size in 1..=terminal.len() {
             assert_eq!(
                 read(true, terminal.as_bytes(), size).unwrap(),
@@ -310,7 +313,7 @@ mod tests {
         let chunk = "x".repeat(CHUNK_BYTES);
         let bytes = format!("{TIME} {chunk}{TIME} {chunk}{TIME} end\r\n");
         let found = read(true, bytes.as_bytes(), 1000).unwrap();
-        assert_eq!(found, [(Stream::Out, format!("{chunk}{chunk}end"))]);
+        assert_eq!(found, [(OutputStream::Out, format!("{chunk}{chunk}end"))]);
     }
 
     #[test]

@@ -2,30 +2,30 @@
 
 use common::{
     charset::Charset,
-    files::{Lines, numbers},
+    files::{LineForwarder, numbers},
 };
 use engine::batch::Entry;
-use tail::Line;
+use tail::TailedLine;
 
 use super::{
     super::{
         UniqueTimestamps,
-        pending::{self, Pending},
-        positions::Position,
+        pending::{self, PendingEntries},
+        positions::TargetPosition,
     },
     metrics::FileMetrics,
 };
 
 /// Lines that have been read but not yet forwarded.
 pub(super) struct FileLines {
-    pending: Pending<5>,
+    pending: PendingEntries<5>,
     charset: Charset,
     times: UniqueTimestamps,
     metrics: FileMetrics,
 }
 
 impl FileLines {
-    pub(super) fn new(pending: Pending<5>, charset: Charset, metrics: FileMetrics) -> Self {
+    pub(super) fn new(pending: PendingEntries<5>, charset: Charset, metrics: FileMetrics) -> Self {
         Self {
             pending,
             charset,
@@ -42,8 +42,8 @@ impl FileLines {
     }
 }
 
-impl Lines for FileLines {
-    fn position(&self) -> &Position<5> {
+impl LineForwarder for FileLines {
+    fn position(&self) -> &TargetPosition<5> {
         self.pending.position()
     }
 
@@ -51,7 +51,7 @@ impl Lines for FileLines {
         self.pending.is_empty()
     }
 
-    fn add(&mut self, lines: Vec<Line>) {
+    fn add(&mut self, lines: Vec<TailedLine>) {
         self.times.catch_up();
         for line in lines {
             let entry = Entry {
@@ -60,7 +60,7 @@ impl Lines for FileLines {
                 metadata: Vec::new(),
             };
             let end = numbers(&line.end);
-            self.pending.add(pending::Line { entry, end });
+            self.pending.add(pending::PendingLine { entry, end });
         }
     }
 

@@ -18,7 +18,7 @@ struct ComponentLabels {
 }
 
 /// The metrics of a component.
-pub(super) struct Metrics {
+pub(super) struct FileSourceMetrics {
     component_id: String,
     read_lines: Family<PathLabels, Counter>,
     read_bytes: Family<PathLabels, Gauge>,
@@ -33,7 +33,7 @@ pub(super) struct FileMetrics {
     pub(super) file_bytes: Gauge,
 }
 
-impl Metrics {
+impl FileSourceMetrics {
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         let metrics = ctx.services().metrics();
         let active: Family<ComponentLabels, Gauge> = metrics.family(

@@ -9,15 +9,15 @@ use std::{
 use engine::{
     batch::{Entry, Labels},
     graph::ComponentContext,
-    relabel::Rules,
+    relabel::RelabelRules,
 };
 use serde::{Deserialize, Deserializer};
 
-use super::super::{UniqueTimestamps, labeler::Labeler};
+use super::super::{UniqueTimestamps, labeler::EntryLabeler};
 use crate::text;
 
 pub(super) struct EntryConverter {
-    labeler: Labeler,
+    labeler: EntryLabeler,
     keeps_time: bool,
     is_whole: bool,
     times: UniqueTimestamps,
@@ -62,14 +62,14 @@ impl EntryConverter {
     pub(super) fn new(
         ctx: &ComponentContext,
         labels: &BTreeMap<String, String>,
-        rules: &Rules,
+        rules: &RelabelRules,
         keeps_time: bool,
         is_whole: bool,
     ) -> Self {
         let mut times = UniqueTimestamps::default();
         times.catch_up();
         Self {
-            labeler: Labeler::with_job(ctx, labels, rules.clone()),
+            labeler: EntryLabeler::with_job(ctx, labels, rules.clone()),
             keeps_time,
             is_whole,
             times,
@@ -179,7 +179,7 @@ mod tests {
     fn line(keeps_time: bool, is_whole: bool, data: &str) -> Result<Entry, String> {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         let ctx = ComponentContext::alone("loki.source.gcplog.x", services);
-        let rules = Rules::default();
+        let rules = RelabelRules::default();
         let mut lines = EntryConverter::new(&ctx, &BTreeMap::new(), &rules, keeps_time, is_whole);
         let (labels, entry) = lines.line(data.as_bytes(), &[])?.unwrap();
         assert_eq!(labels.to_string(), r#"{job="loki.source.gcplog.x"}"#);

@@ -12,7 +12,7 @@ use common::{
 use engine::{
     batch::Loki,
     graph::{ComponentContext, ComponentError, Health},
-    relabel::Rules,
+    relabel::RelabelRules,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::CONTENT_TYPE};
 use serde::Deserialize;
@@ -21,8 +21,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::outlet::{Attached, Drops, Outlet},
-    Pull,
+    super::source_output::{AttachedState, Drops, SourceOutput},
+    PullBlock,
     entry::EntryConverter,
 };
 use crate::LogsReceiver;
@@ -45,25 +45,25 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct PullResponse {
-    received_messages: Vec<Received>,
+    received_messages: Vec<ReceivedMessage>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Received {
+struct ReceivedMessage {
     ack_id: String,
     #[serde(default)]
-    message: Message,
+    message: PulledMessage,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Message {
+struct PulledMessage {
     data: String,
 }
 
 /// A client for one subscription.
-struct Subscription {
+struct SubscriptionClient {
     client: HttpClient,
     /// The subscription's URL, without the method suffix.
     url: String,
@@ -73,17 +73,17 @@ struct Subscription {
 
 pub(super) async fn run(
     ctx: &ComponentContext,
-    pull: &Pull,
-    rules: &Rules,
+    pull: &PullBlock,
+    rules: &RelabelRules,
     forward_to: &[LogsReceiver],
     stop: &CancellationToken,
 ) -> Result<(), ComponentError> {
-    let subscription = Subscription::new(pull)?;
+    let subscription = SubscriptionClient::new(pull)?;
     let most = pull.limit.as_ref();
     let most = most.map_or(1000, |limit| limit.max_outstanding_messages.max(1));
     let (keeps_time, is_whole) = (pull.use_incoming_timestamp, pull.use_full_line);
     let mut lines = EntryConverter::new(ctx, &pull.labels, rules, keeps_time, is_whole);
-    let outlet = Outlet::new(ctx, forward_to);
+    let outlet = SourceOutput::new(ctx, forward_to);
     let entries = counter(
         ctx,
         "loki_source_gcplog_pull_entries",
@@ -129,9 +129,9 @@ pub(super) async fn run(
                 }
             }
         }
-        let attached = Attached {
+        let attached = AttachedState {
             drops,
-            ..Attached::default()
+            ..AttachedState::default()
         };
         if outlet
             .forward(Loki::gather(converted), attached)
@@ -153,8 +153,8 @@ pub(super) async fn run(
     Ok(())
 }
 
-impl Subscription {
-    fn new(pull: &Pull) -> Result<Self, ComponentError> {
+impl SubscriptionClient {
+    fn new(pull: &PullBlock) -> Result<Self, ComponentError> {
         let emulator = env::var("PUBSUB_EMULATOR_HOST").ok();
         let emulator = emulator.filter(|host| !host.is_empty());
         let place = match &emulator {

@@ -7,13 +7,14 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use common::{
-    blocks::http_server::Receiver, entrance::PushIngest, meters::counter, tenant::Tenant,
+    blocks::http_server::HttpRequestHandler, meters::counter, push_ingest::PushIngest,
+    tenant::TenantBlock,
 };
 use engine::{
     batch::{Batch, Context, Loki, Payload, Refusal, Signal},
     graph::{ComponentContext, ComponentError},
-    net::answer::{Answer, only_post, plain, refuse},
-    relabel::Rules,
+    net::response::{Answer, only_post, plain, refuse},
+    relabel::RelabelRules,
 };
 use http::{Method, StatusCode, request::Parts};
 use hyper::body::Incoming;
@@ -22,7 +23,7 @@ use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Push,
+    PushBlock,
     entry::{EntryConverter, or_default, snake_case},
 };
 use crate::{LogsReceiver, fanout};
@@ -30,7 +31,7 @@ use crate::{LogsReceiver, fanout};
 /// Maximum request size. A message has at most 10 MiB.
 const BODY_BYTES_MAX: u64 = 32 << 20;
 
-struct Service {
+struct PushService {
     entrance: PushIngest,
     lines: Mutex<EntryConverter>,
     entries: Counter,
@@ -38,14 +39,14 @@ struct Service {
 }
 
 #[derive(Deserialize)]
-struct Request {
-    message: Message,
+struct PushRequest {
+    message: PushedMessage,
     #[serde(default)]
     subscription: String,
 }
 
 #[derive(Deserialize)]
-struct Message {
+struct PushedMessage {
     #[serde(default, deserialize_with = "or_default")]
     attributes: BTreeMap<String, String>,
     #[serde(default)]
@@ -59,17 +60,17 @@ struct Message {
 
 pub(super) async fn run(
     ctx: &ComponentContext,
-    push: &Push,
-    rules: &Rules,
+    push: &PushBlock,
+    rules: &RelabelRules,
     forward_to: &[LogsReceiver],
     stop: CancellationToken,
 ) -> Result<(), ComponentError> {
     let outputs = fanout(forward_to).of(ctx);
-    let tenant = Tenant {
+    let tenant = TenantBlock {
         header: "X-Scope-OrgID".to_owned(),
     };
     let (keeps_time, is_whole) = (push.use_incoming_timestamp, push.use_full_line);
-    let service = Service {
+    let service = PushService {
         entrance: PushIngest::new(ctx, Signal::Logs, &push.http, Some(&tenant), outputs)?,
         lines: Mutex::new(EntryConverter::new(
             ctx,
@@ -92,7 +93,7 @@ pub(super) async fn run(
     push.http.serve(ctx, service, stop).await
 }
 
-impl Receiver for Service {
+impl HttpRequestHandler for PushService {
     async fn answer(&self, head: &Parts, body: Incoming) -> Answer {
         match (head.uri.path(), &head.method) {
             ("/gcp/api/v1/push", &Method::POST) => {}
@@ -106,7 +107,7 @@ impl Receiver for Service {
     }
 }
 
-impl Service {
+impl PushService {
     async fn ingest(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
         let tenant = self.entrance.tenant(&head.headers).await?;
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
@@ -116,7 +117,7 @@ impl Service {
             self.errors.inc();
             refused(Refusal::invalid("malformed", why))
         };
-        let request = serde_json::from_slice::<Request>(&body);
+        let request = serde_json::from_slice::<PushRequest>(&body);
         let request = request.map_err(|error| malformed(error.to_string()))?;
         let (data, known) = request.read().map_err(malformed)?;
         let line = {
@@ -140,9 +141,9 @@ impl Service {
 /// A log entry and the labels from its Pub/Sub message.
 type Read = (Vec<u8>, Vec<(String, String)>);
 
-impl Request {
+impl PushRequest {
     fn read(&self) -> Result<Read, String> {
-        let Message {
+        let PushedMessage {
             attributes,
             data,
             id,
@@ -184,7 +185,7 @@ mod tests {
     #[test]
     fn push_request_requires_data_id_and_subscription() {
         let read = |text: &str| {
-            let request = serde_json::from_str::<Request>(text);
+            let request = serde_json::from_str::<PushRequest>(text);
             request.map_err(|error| error.to_string())?.read()
         };
         let good = r#"{"message": {"data": "YQ==", "messageId": "7", "attributes": {"a-b": "c"}},

@@ -20,7 +20,7 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// The incomplete messages.
 #[derive(Default)]
-pub(super) struct Chunks {
+pub(super) struct ChunkAssembler {
     waiting: HashMap<u64, PartialMessage>,
     bytes: usize,
     /// Number of dropped messages.
@@ -32,7 +32,7 @@ struct PartialMessage {
     since: Instant,
 }
 
-impl Chunks {
+impl ChunkAssembler {
     /// Adds a packet. Returns a message if the packet is unchunked or completes one.
     pub(super) fn add(&mut self, datagram: Bytes) -> Option<Bytes> {
         self.evict();
@@ -101,7 +101,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn chunks_are_reassembled_in_any_order() {
-        let mut chunks = Chunks::default();
+        let mut chunks = ChunkAssembler::default();
         assert_eq!(chunks.add("{}".into()), Some("{}".into()));
         assert_eq!(chunks.add(chunk(1, 1, 2, "b")), None);
         assert_eq!(chunks.add(chunk(2, 0, 2, "x")), None);

@@ -17,9 +17,9 @@ pub(super) const NAMES: [&str; 8] = [
 
 /// The position of a journal entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Cursor(pub(super) [u64; 8]);
+pub(super) struct JournalCursor(pub(super) [u64; 8]);
 
-impl Cursor {
+impl JournalCursor {
     /// Parses a cursor. Returns `None` if it is invalid.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split(';');
@@ -49,7 +49,7 @@ impl Cursor {
     }
 }
 
-impl fmt::Display for Cursor {
+impl fmt::Display for JournalCursor {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [s_high, s_low, i, b_high, b_low, m, t, x] = self.0;
         write!(
@@ -67,7 +67,7 @@ mod tests {
     fn cursor_round_trips() {
         let text = "s=0b9fd9599a694576815d42c2598330b3;i=3;b=4f5b5a0a7e1b4b1a9f0e7f0a1b2c3d4e;\
                     m=bb8;t=662ce161755c8;x=31bdc14844accd66";
-        let cursor = Cursor::parse(text).unwrap();
+        let cursor = JournalCursor::parse(text).unwrap();
         assert_eq!(cursor.to_string(), text);
         assert_eq!(cursor.microseconds(), 0x0006_62ce_1617_55c8);
         for other in [
@@ -76,7 +76,7 @@ mod tests {
             "i=1;s=2;b=3;m=4;t=5;x=6",
             "s=z;i=1;b=1;m=1;t=1;x=1",
         ] {
-            assert_eq!(Cursor::parse(other), None, "{other}");
+            assert_eq!(JournalCursor::parse(other), None, "{other}");
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use protos::prometheus::LabelSet;
 
-use super::cursor::Cursor;
+use super::cursor::JournalCursor;
 
 /// Longer field values are truncated. Programs sometimes log whole files.
 const VALUE_BYTES_MAX: usize = 2 << 20;
@@ -13,8 +13,8 @@ const ENTRY_BYTES_MAX: usize = 8 << 20;
 
 /// A journal entry.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Entry {
-    pub(super) cursor: Option<Cursor>,
+pub(super) struct JournalEntry {
+    pub(super) cursor: Option<JournalCursor>,
     /// The fields, excluding address fields such as `__CURSOR`.
     pub(super) fields: LabelSet,
     bytes: usize,
@@ -22,11 +22,11 @@ pub(super) struct Entry {
 
 /// An incremental decoder.
 #[derive(Debug, Default)]
-pub(super) struct Export {
+pub(super) struct ExportDecoder {
     buffer: Vec<u8>,
     start: usize,
     state: DecoderState,
-    entry: Entry,
+    entry: JournalEntry,
 }
 
 /// What the decoder expects next.
@@ -43,12 +43,12 @@ enum DecoderState {
     Value(String, Vec<u8>, usize, usize),
 }
 
-impl Entry {
+impl JournalEntry {
     fn add(&mut self, name: &str, value: &[u8]) {
         let value = &value[..value.len().min(VALUE_BYTES_MAX)];
         let value = String::from_utf8_lossy(value);
         if name == "__CURSOR" {
-            self.cursor = Cursor::parse(&value);
+            self.cursor = JournalCursor::parse(&value);
         }
         self.bytes += name.len() + value.len();
         if !name.starts_with("__") && self.bytes <= ENTRY_BYTES_MAX {
@@ -57,20 +57,20 @@ impl Entry {
     }
 }
 
-impl Export {
+impl ExportDecoder {
     /// The buffer to append input to.
     pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }
 
-    /// Discards consumed input. Call it when [`Export::next`] returns false.
+    /// Discards consumed input. Call it when [`ExportDecoder::next`] returns false.
     pub(super) fn compact(&mut self) {
         self.buffer.drain(..self.start);
         self.start = 0;
     }
 
     /// Decodes the next complete entry into `entry`. Returns false if there is none.
-    pub(super) fn next(&mut self, entry: &mut Entry) -> bool {
+    pub(super) fn next(&mut self, entry: &mut JournalEntry) -> bool {
         loop {
             let rest = &self.buffer[self.start..];
             let line_end = rest.iter().position(|byte| *byte == b'\n');
@@ -145,13 +145,13 @@ mod tests {
 
     /// Decodes input in chunks of `size` bytes and returns each entry's fields.
     fn read(bytes: &[u8], size: usize) -> Vec<Vec<(String, String)>> {
-        let mut export = Export::default();
-        let mut entry = Entry::default();
+        let mut export = ExportDecoder::default();
+        let mut entry = JournalEntry::default();
         let mut found = Vec::new();
         for piece in bytes.chunks(size) {
             export.buffer().extend_from_slice(piece);
             while export.next(&mut entry) {
-                assert_eq!(entry.cursor, Cursor::parse(CURSOR));
+                assert_eq!(entry.cursor, JournalCursor::parse(CURSOR));
                 let fields = entry.fields.iter();
                 found.push(
                     fields

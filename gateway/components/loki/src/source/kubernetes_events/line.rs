@@ -10,7 +10,7 @@ use crate::labels::quote;
 
 /// The format of a line.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Format {
+pub(super) enum LineFormat {
     /// JSON.
     #[keyword("json")]
     Json,
@@ -38,7 +38,7 @@ pub(super) fn time(event: &Event) -> u64 {
 }
 
 /// Formats an event.
-pub(super) fn line(event: &Event, format: Format) -> String {
+pub(super) fn line(event: &Event, format: LineFormat) -> String {
     let object = &event.involved_object;
     let source = event.source.as_ref();
     let fields = [
@@ -65,14 +65,14 @@ pub(super) fn line(event: &Event, format: Format) -> String {
     let count = event.count.filter(|count| *count != 0);
     let message = event.message.as_deref().unwrap_or_default();
     match format {
-        Format::Json => {
+        LineFormat::Json => {
             let fields = fields.map(|(name, value)| (name.to_owned(), Json::from(value)));
             let mut all: Map<String, Json> = fields.collect();
             all.extend(count.map(|count| ("count".to_owned(), Json::from(count))));
             all.insert("msg".to_owned(), Json::from(message));
             go_json::write(&Json::Object(all))
         }
-        Format::Logfmt => {
+        LineFormat::Logfmt => {
             let mut line = String::new();
             for (name, value) in fields {
                 line.extend([name, "=", value, " "]);
@@ -107,12 +107,12 @@ mod tests {
         }))
         .unwrap();
         assert_eq!(
-            line(&event, Format::Logfmt),
+            line(&event, LineFormat::Logfmt),
             "name=web kind=Pod objectAPIversion=v1 eventRV=77 sourcecomponent=kubelet sourcehost=n1 \
              reason=BackOff type=Warning count=3 msg=\"Back-off <1m> \\\"web\\\"\" "
         );
         assert_eq!(
-            line(&event, Format::Json),
+            line(&event, LineFormat::Json),
             "{\"count\":3,\"eventRV\":\"77\",\"kind\":\"Pod\",\"msg\":\"Back-off \\u003c1m\\u003e \\\"web\\\"\",\
              \"name\":\"web\",\"objectAPIversion\":\"v1\",\"reason\":\"BackOff\",\
              \"sourcecomponent\":\"kubelet\",\"sourcehost\":\"n1\",\"type\":\"Warning\"}"

@@ -18,11 +18,11 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     super::{
-        outlet::{Attached, Refused},
-        positions::Position,
-        readers::Reader,
+        positions::TargetPosition,
+        readers::TargetReader,
+        source_output::{AttachedState, PipelineRefused},
     },
-    Events, line,
+    EventSource, line,
 };
 
 /// Page size and maximum batch size.
@@ -45,10 +45,10 @@ const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_se
 const GONE: u16 = 410;
 
 /// The event reader of one namespace.
-pub(super) struct Watch {
-    events: Arc<Events>,
+pub(super) struct NamespaceEventWatch {
+    events: Arc<EventSource>,
     namespace: String,
-    position: Position<2>,
+    position: TargetPosition<2>,
     load: LoadMeter,
     /// The last ingested resource version. `None` if a list is needed.
     version: Option<String>,
@@ -73,11 +73,11 @@ impl From<kube::Error> for WatchError {
     }
 }
 
-impl Watch {
+impl NamespaceEventWatch {
     pub(super) fn new(
-        events: Arc<Events>,
+        events: Arc<EventSource>,
         namespace: String,
-        position: Position<2>,
+        position: TargetPosition<2>,
         load: LoadMeter,
     ) -> Self {
         let left = match namespace.as_str() {
@@ -197,12 +197,12 @@ impl Watch {
         match loki.entries() {
             0 => end.into_iter().for_each(|end| self.position.set(end)),
             _ => {
-                let attached = Attached {
+                let attached = AttachedState {
                     notes: end.map_or_else(Vec::new, |end| self.position.to(end)),
-                    ..Attached::default()
+                    ..AttachedState::default()
                 };
                 let forwarded = self.events.outlet.forward(loki, attached).await;
-                forwarded.unwrap_or_else(Refused::skip);
+                forwarded.unwrap_or_else(PipelineRefused::skip);
             }
         }
         if let Some([time, _]) = end {
@@ -231,7 +231,7 @@ impl Watch {
     }
 }
 
-impl Reader for Watch {
+impl TargetReader for NamespaceEventWatch {
     type ReusableState = ReusableState;
 
     async fn follow(&mut self) {

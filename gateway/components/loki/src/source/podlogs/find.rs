@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, time::SystemTime};
 use common::{
     kubernetes::{
         labels::{TargetLabelBuilder, name, namespace},
-        pod::{self, CachedContainer as Spec, Pod},
+        pod::{self, CachedContainer as Spec, CachedPod},
         watch::{Objects, join},
     },
     scrape::status::moment,
 };
-use engine::{discovery::Target, relabel::Scratch};
+use engine::{discovery::Target, relabel::RelabelScratch};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::core::{Selector, SelectorExt};
 use protos::prometheus::LabelSet;
@@ -22,10 +22,10 @@ use super::{
 };
 
 /// A snapshot of the watched objects.
-pub(super) struct Snapshot {
+pub(super) struct ClusterSnapshot {
     pub(super) pod_logs: Objects<PodLogs>,
     pub(super) namespaces: Objects<Namespace>,
-    pub(super) pods: Objects<Pod>,
+    pub(super) pods: Objects<CachedPod>,
 }
 
 /// The reconciliation result of one resource, for the debug page.
@@ -49,7 +49,7 @@ struct SelectedContainer {
 /// A container to read and its discovered target.
 type DiscoveredContainer = (Container, Target);
 
-impl Snapshot {
+impl ClusterSnapshot {
     /// Returns the containers that resources in the selected namespaces match, and a report per
     /// resource.
     pub(super) fn find(
@@ -101,7 +101,7 @@ impl Snapshot {
 
 /// The evaluation of one resource.
 struct PodSelection<'w> {
-    snapshot: &'w Snapshot,
+    snapshot: &'w ClusterSnapshot,
     resource: &'w PodLogs,
     wanted: CompiledPodLogs,
     keeps_meta: bool,
@@ -109,7 +109,7 @@ struct PodSelection<'w> {
 
 impl PodSelection<'_> {
     fn run(&self, found: &mut Vec<DiscoveredContainer>, report: &mut ReconcileReport) {
-        let (mut set, mut scratch) = (LabelSet::new(), Scratch::default());
+        let (mut set, mut scratch) = (LabelSet::new(), RelabelScratch::default());
         let pods: BTreeMap<_, _> = self.snapshot.pods.iter().collect();
         for pod in pods.into_values() {
             let labels = pod.labels.iter();
@@ -155,7 +155,7 @@ impl PodSelection<'_> {
     }
 
     /// Returns the labels shared by all containers of a pod.
-    fn of_pod(&self, pod: &Pod) -> TargetLabelBuilder {
+    fn of_pod(&self, pod: &CachedPod) -> TargetLabelBuilder {
         let metadata = kube::Resource::meta(self.resource);
         let mut labels = pod::labels(pod);
         labels.set("podlogs_namespace", namespace(metadata));
@@ -172,7 +172,7 @@ impl PodSelection<'_> {
         labels
     }
 
-    fn of_container(&self, pod: &TargetLabelBuilder, of: &Pod, container: &Spec) -> Target {
+    fn of_container(&self, pod: &TargetLabelBuilder, of: &CachedPod, container: &Spec) -> Target {
         let mut labels = pod.clone();
         labels.set("pod_container_init", container.is_init.to_string());
         labels.set("pod_container_name", &*container.name);
@@ -192,7 +192,7 @@ impl ReconcileReport {
     }
 
     /// Returns the `pod_logs` debug block.
-    pub(super) fn show(&self) -> Object {
+    pub(super) fn debug_info(&self) -> Object {
         let mut shown = Object::default();
         shown.insert("namespace", Value::from(&*self.namespace));
         shown.insert("name", Value::from(&*self.name));
@@ -201,7 +201,7 @@ impl ReconcileReport {
             shown.insert("reconcile_error", Value::from(&**error));
         }
         let pods = self.pods.iter().map(|(namespace, name, containers)| {
-            let containers = containers.iter().map(SelectedContainer::show);
+            let containers = containers.iter().map(SelectedContainer::debug_info);
             let members = [
                 ("namespace", Value::from(&**namespace)),
                 ("name", Value::from(&**name)),
@@ -215,7 +215,7 @@ impl ReconcileReport {
 }
 
 impl SelectedContainer {
-    fn show(&self) -> Value {
+    fn debug_info(&self) -> Value {
         let result = match &self.result {
             Ok(labels) => ("labels", object(labels.iter())),
             Err(why) => ("reconcile_error", Value::from(&**why)),
@@ -253,7 +253,7 @@ mod tests {
                 },
             })
         };
-        let snapshot = Snapshot {
+        let snapshot = ClusterSnapshot {
             namespaces: objects(json!([
                 { "metadata": { "name": "shop", "labels": { "team": "a" } } },
                 { "metadata": { "name": "bank", "labels": { "team": "b" } } },

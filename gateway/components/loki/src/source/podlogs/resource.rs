@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use common::kubernetes::Relabeling;
-use engine::relabel::Rules;
+use common::kubernetes::RelabelConfig;
+use engine::relabel::RelabelRules;
 use k8s_openapi::{
     NamespaceResourceScope,
     apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta},
@@ -29,7 +29,7 @@ struct PodLogsSpec {
     #[serde(default)]
     namespace_selector: LabelSelector,
     #[serde(default)]
-    relabelings: Vec<Relabeling>,
+    relabelings: Vec<RelabelConfig>,
 }
 
 /// A resource's compiled selectors and rules.
@@ -37,7 +37,7 @@ struct PodLogsSpec {
 pub(super) struct CompiledPodLogs {
     pub(super) pods: Selector,
     pub(super) namespaces: Selector,
-    pub(super) rules: Rules,
+    pub(super) rules: RelabelRules,
 }
 
 impl Resource for PodLogs {
@@ -87,7 +87,7 @@ impl PodLogs {
         Ok(CompiledPodLogs {
             pods: selector("selector", &self.spec.selector)?,
             namespaces: selector("namespaceSelector", &self.spec.namespace_selector)?,
-            rules: Rules::new(rules.collect::<Result<Vec<_>, _>>()?),
+            rules: RelabelRules::new(rules.collect::<Result<Vec<_>, _>>()?),
         })
     }
 }

@@ -25,12 +25,12 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{
     super::{
-        pending::{Line, Pending},
-        positions::Position,
-        readers::Reader,
+        pending::{PendingEntries, PendingLine},
+        positions::TargetPosition,
+        readers::TargetReader,
         resume::{ResumeFilter, since},
     },
-    Container, PodLogSource, Status,
+    Container, PodLogSource, TailerStatus,
     idle_timeout::IdleTimeout,
     lines::{LineDecoder, TimestampedLine},
 };
@@ -51,7 +51,7 @@ const NANOSECONDS: u64 = 1_000_000_000;
 pub(in super::super) struct ContainerTailer {
     pods: Arc<PodLogSource>,
     container: Container,
-    pending: Pending<3>,
+    pending: PendingEntries<3>,
     load: LoadMeter,
     rest: ReusableState,
     /// The last logged error.
@@ -66,7 +66,7 @@ pub(in super::super) struct ReusableState {
     ended: Option<u64>,
     /// The container will produce no more logs.
     is_finished: bool,
-    status: Status,
+    status: TailerStatus,
 }
 
 /// An open log stream.
@@ -115,7 +115,7 @@ impl ContainerTailer {
     pub(super) fn new(
         pods: Arc<PodLogSource>,
         container: Container,
-        position: Position<3>,
+        position: TargetPosition<3>,
         rest: Option<ReusableState>,
         load: LoadMeter,
     ) -> Self {
@@ -125,11 +125,11 @@ impl ContainerTailer {
             idle_timeout: IdleTimeout::new(Instant::now()),
             ended: None,
             is_finished: false,
-            status: Status::default(),
+            status: TailerStatus::default(),
         });
         pods.note(&container, rest.status.clone());
         Self {
-            pending: Pending::new(pods.outlet.clone(), labels, position),
+            pending: PendingEntries::new(pods.outlet.clone(), labels, position),
             pods,
             container,
             load,
@@ -286,12 +286,12 @@ impl ContainerTailer {
             if let Some(time) = last {
                 idle_timeout.record_line(Instant::now());
                 let time = Some(UNIX_EPOCH + Duration::from_nanos(time));
-                let status = Status { time, error: None };
+                let status = TailerStatus { time, error: None };
                 self.pods.note(&self.container, status);
             }
             if let Some(message) = log_stream.lines.messages.drain(..).next_back() {
                 let error = format!("kubelet error: {message}");
-                self.pods.note(&self.container, Status::trouble(error));
+                self.pods.note(&self.container, TailerStatus::failed(error));
             }
         }
     }
@@ -310,7 +310,7 @@ impl ContainerTailer {
     fn report_error(&mut self, why: String) {
         let place = self.container.place();
         self.pods
-            .note(&self.container, Status::trouble(why.clone()));
+            .note(&self.container, TailerStatus::failed(why.clone()));
         if why != self.last_error {
             tracing::warn!(place, "failed to read container logs: {why}");
             self.last_error = why;
@@ -318,7 +318,7 @@ impl ContainerTailer {
     }
 }
 
-impl Reader for ContainerTailer {
+impl TargetReader for ContainerTailer {
     type ReusableState = ReusableState;
 
     async fn follow(&mut self) {
@@ -365,7 +365,7 @@ impl Reader for ContainerTailer {
 
 impl LogStream {
     /// Buffers a line unless it was already ingested.
-    fn ingest(&mut self, found: TimestampedLine, pending: &mut Pending<3>) {
+    fn ingest(&mut self, found: TimestampedLine, pending: &mut PendingEntries<3>) {
         let TimestampedLine { time, line } = found;
         if !self.seen.is_new(time) {
             return;
@@ -377,7 +377,7 @@ impl LogStream {
         };
         let [time, lines] = self.seen.last();
         let end = [time, lines, self.instance_log.instance];
-        pending.add(Line { entry, end });
+        pending.add(PendingLine { entry, end });
     }
 }
 

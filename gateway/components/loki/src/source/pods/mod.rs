@@ -23,10 +23,10 @@ use tokio::sync::Semaphore;
 
 use super::{
     health::HealthErrors,
-    outlet::Outlet,
-    positions::Position,
+    positions::TargetPosition,
     positions_file,
-    readers::{ReaderState, Readers, Source},
+    readers::{ReaderFactory, ReaderManager, ReaderState},
+    source_output::SourceOutput,
 };
 use crate::LogsReceiver;
 pub(super) use container::{Container, IDENTITY};
@@ -49,31 +49,31 @@ pub(super) struct TailerOptions<'a> {
 /// State shared by all tailers.
 pub(super) struct PodLogSource {
     client: Client,
-    outlet: Outlet,
+    outlet: SourceOutput,
     wal: wal::Wal,
     from_end: bool,
     /// Positions imported from Alloy, as Unix microseconds by container.
     left: HashMap<String, String>,
     opening: Semaphore,
-    statuses: Arc<Statuses>,
+    statuses: Arc<TailerStatuses>,
     /// Current errors by namespace, because a forbidden namespace may have thousands of containers.
     health: Arc<HealthErrors>,
 }
 
 /// The status of each log that this node reads.
 #[derive(Default)]
-struct Statuses(Mutex<BTreeMap<Container, Status>>);
+struct TailerStatuses(Mutex<BTreeMap<Container, TailerStatus>>);
 
 /// The status of one log.
 #[derive(Clone, Debug, Default)]
-struct Status {
+struct TailerStatus {
     /// The time of the last line or error.
     time: Option<SystemTime>,
     error: Option<String>,
 }
 
-impl Status {
-    fn trouble(error: String) -> Self {
+impl TailerStatus {
+    fn failed(error: String) -> Self {
         Self {
             time: Some(SystemTime::now()),
             error: Some(error),
@@ -86,7 +86,7 @@ impl Status {
 pub(super) struct TailerState {
     server: Mutex<Option<ServerArguments>>,
     readers: Arc<ReaderState<PodLogSource, 3>>,
-    statuses: Arc<Statuses>,
+    statuses: Arc<TailerStatuses>,
 }
 
 impl TailerState {
@@ -98,7 +98,7 @@ impl TailerState {
         &self,
         ctx: &ComponentContext,
         options: TailerOptions<'_>,
-    ) -> Result<Readers<PodLogSource, 3>, ComponentError> {
+    ) -> Result<ReaderManager<PodLogSource, 3>, ComponentError> {
         let server = Some(options.server.clone());
         let before = std::mem::replace(&mut *lock(&self.server), server.clone());
         if before != server {
@@ -106,7 +106,7 @@ impl TailerState {
         }
         let pods = PodLogSource {
             client: options.server.access()?.connect(Arc::new(())).await?,
-            outlet: Outlet::new(ctx, options.forward_to),
+            outlet: SourceOutput::new(ctx, options.forward_to),
             wal: ctx.services().log().clone(),
             from_end: options.from_end,
             left: positions_file::cursors_of_alloy(ctx).await?,
@@ -114,7 +114,7 @@ impl TailerState {
             statuses: self.statuses.clone(),
             health: options.health.clone(),
         };
-        Readers::new(
+        ReaderManager::new(
             ctx,
             Arc::new(pods),
             self.readers.clone(),
@@ -124,7 +124,7 @@ impl TailerState {
     }
 
     /// Returns a `target` debug block for each container that this node reads.
-    pub(super) fn show(&self, containers: &[NamedContainer]) -> Vec<(&'static str, Object)> {
+    pub(super) fn debug_info(&self, containers: &[NamedContainer]) -> Vec<(&'static str, Object)> {
         let statuses = lock(&self.statuses.0);
         let shown = containers.iter().filter_map(|named| {
             let status = statuses.get(&named.container)?;
@@ -162,7 +162,7 @@ impl PodLogSource {
         }
     }
 
-    fn note(&self, container: &Container, status: Status) {
+    fn note(&self, container: &Container, status: TailerStatus) {
         let mut statuses = lock(&self.statuses.0);
         match statuses.get_mut(container) {
             Some(known) => *known = status,
@@ -178,7 +178,7 @@ impl PodLogSource {
         }
     }
 
-    fn forget(&self, container: &Container) -> Status {
+    fn forget(&self, container: &Container) -> TailerStatus {
         let mut statuses = lock(&self.statuses.0);
         let status = statuses.remove(container);
         let namespace = &container.namespace;
@@ -189,7 +189,7 @@ impl PodLogSource {
     }
 }
 
-impl Source<3> for PodLogSource {
+impl ReaderFactory<3> for PodLogSource {
     const NAMES: [&'static str; 3] = ["time", "lines", "instance"];
 
     type Target = Container;
@@ -198,7 +198,7 @@ impl Source<3> for PodLogSource {
     fn reader(
         self: &Arc<Self>,
         container: &Container,
-        position: Position<3>,
+        position: TargetPosition<3>,
         rest: Option<log::ReusableState>,
         load: LoadMeter,
     ) -> ContainerTailer {
@@ -235,7 +235,7 @@ pub(super) fn named(
     named.collect()
 }
 
-/// Converts containers to the input of [`Readers::set`].
+/// Converts containers to the input of [`ReaderManager::set`].
 pub(super) fn targets(containers: &[NamedContainer]) -> Vec<(String, Container)> {
     let targets = containers.iter();
     let targets = targets.map(|named| (named.name.clone(), named.container.clone()));

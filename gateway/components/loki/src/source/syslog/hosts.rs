@@ -6,7 +6,7 @@ use engine::net::names_of;
 use indexmap::IndexMap;
 use tokio::time::timeout;
 
-use super::reader::Peer;
+use super::reader::SyslogPeer;
 
 /// Timeout for a lookup, during which the sender's messages wait.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -14,12 +14,12 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// An LRU cache. The most recently used sender is last.
 #[derive(Debug, Default)]
 pub(super) struct HostCache {
-    known: IndexMap<IpAddr, Arc<Peer>>,
+    known: IndexMap<IpAddr, Arc<SyslogPeer>>,
 }
 
 impl HostCache {
     /// Looks up a sender, keeping at most `hosts_max` in the cache.
-    pub(super) async fn of(&mut self, address: IpAddr, hosts_max: usize) -> Arc<Peer> {
+    pub(super) async fn of(&mut self, address: IpAddr, hosts_max: usize) -> Arc<SyslogPeer> {
         if let Some(at) = self.known.get_index_of(&address) {
             self.known.move_index(at, self.known.len() - 1);
             return self.known[self.known.len() - 1].clone();
@@ -34,11 +34,11 @@ impl HostCache {
 }
 
 /// Resolves an address to its host names.
-pub(super) async fn peer(address: IpAddr) -> Peer {
+pub(super) async fn peer(address: IpAddr) -> SyslogPeer {
     // Unmap IPv4 addresses that arrived on an IPv6 socket.
     let address = address.to_canonical();
     let names = timeout(LOOKUP_TIMEOUT, names_of(address)).await;
-    Peer {
+    SyslogPeer {
         address: address.to_string(),
         hostname: names.unwrap_or_default().join(","),
     }

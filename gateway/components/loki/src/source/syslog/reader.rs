@@ -3,35 +3,35 @@
 use std::sync::Arc;
 
 use engine::batch::{Entry, Labels, Loki, Payload};
-use stanza::syslog::{Frames, Message};
+use stanza::syslog::{FrameDecoder, SyslogMessage};
 
 use super::{
-    super::{UniqueTimestamps, labeler::Labeler, outlet::Drops},
-    Format, ListenerBlock, ListenerState,
+    super::{UniqueTimestamps, labeler::EntryLabeler, source_output::Drops},
+    ListenerBlock, ListenerState, SyslogFormat,
 };
 
 /// The sender of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Peer {
+pub(super) struct SyslogPeer {
     pub(super) address: String,
     /// Comma-separated host names.
     pub(super) hostname: String,
 }
 
 /// Buffers the entries of one connection or UDP socket.
-pub(super) struct Reader {
+pub(super) struct SyslogReader {
     listener: Arc<ListenerState>,
-    labeler: Labeler,
+    labeler: EntryLabeler,
     times: UniqueTimestamps,
     lines: Vec<(Arc<Labels>, Entry)>,
     drops: Drops,
 }
 
-impl Reader {
+impl SyslogReader {
     pub(super) fn new(listener: Arc<ListenerState>) -> Self {
         let labels = listener.block.labels.clone();
         Self {
-            labeler: Labeler::new(labels, listener.rules.clone()),
+            labeler: EntryLabeler::new(labels, listener.rules.clone()),
             listener,
             times: UniqueTimestamps::default(),
             lines: Vec::new(),
@@ -57,8 +57,8 @@ impl Reader {
     /// Parses all complete messages, and the remainder too if the input has ended.
     pub(super) fn read_all(
         &mut self,
-        frames: &mut Frames,
-        peer: &Peer,
+        frames: &mut FrameDecoder,
+        peer: &SyslogPeer,
         has_more: bool,
         is_over: bool,
     ) {
@@ -90,16 +90,16 @@ impl Reader {
 
     /// Buffers one message. With `needs_header`, it is dropped if it has neither a priority nor a
     /// timestamp: octet counting frames only syslog messages (RFC 6587), never plain text.
-    fn read(&mut self, bytes: &[u8], peer: &Peer, needs_header: bool) {
+    fn read(&mut self, bytes: &[u8], peer: &SyslogPeer, needs_header: bool) {
         let text = String::from_utf8_lossy(bytes);
         let text = text.trim_end_matches(['\r', '\n', '\0']);
         let block = &self.listener.block;
-        let is_raw = block.syslog_format == Format::Raw;
+        let is_raw = block.syslog_format == SyslogFormat::Raw;
         let mut message = if is_raw {
-            Message::raw(text)
+            SyslogMessage::raw(text)
         } else {
             let cisco = block.rfc3164_cisco_components;
-            Message::read(text, cisco.map(|block| block.parts()))
+            SyslogMessage::read(text, cisco.map(|block| block.parts()))
         };
         if !is_raw && !message.is_known {
             self.listener.counts.errors.inc();
@@ -130,7 +130,7 @@ impl Reader {
         let time = time.and_then(|time| time.time(knows_year.then(jiff::Timestamp::now)));
         let entry = Entry {
             timestamp_nanoseconds: time.unwrap_or_else(|| self.times.next()),
-            line: if block.use_rfc5424_message && block.syslog_format == Format::Rfc5424 {
+            line: if block.use_rfc5424_message && block.syslog_format == SyslogFormat::Rfc5424 {
                 text.to_owned()
             } else {
                 message.text.to_owned()
@@ -144,7 +144,7 @@ impl Reader {
         *self.drops.entry(reason).or_default() += 1;
     }
 
-    fn labels(&mut self, message: &Message<'_>, peer: &Peer) -> Option<Arc<Labels>> {
+    fn labels(&mut self, message: &SyslogMessage<'_>, peer: &SyslogPeer) -> Option<Arc<Labels>> {
         let has_rules = self.labeler.has_rules();
         let set = self.labeler.begin();
         if has_rules {

@@ -1,8 +1,8 @@
-//! A generic component around an [`Aggregation`]. Connectors differ only in their arguments.
+//! A generic component around an [`SpanAggregation`]. Connectors differ only in their arguments.
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use connectors::Aggregate;
+use connectors::SpanAggregator;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer},
     graph::{self, ComponentContext, ComponentError},
@@ -11,8 +11,8 @@ use protos::Signal;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::super::{ConsumerHandle, Output},
-    Aggregation,
+    super::super::{ConsumerHandle, OutputBlock},
+    SpanAggregation,
 };
 
 /// Arguments of a connector that aggregates spans.
@@ -20,16 +20,16 @@ pub trait AggregationArguments:
     syntax::Arguments + Clone + PartialEq + Send + Sync + 'static
 {
     /// The aggregator.
-    type Aggregate: Aggregate;
+    type Aggregate: SpanAggregator;
 
     /// Returns the aggregator's settings.
-    fn settings(&self, ctx: &ComponentContext) -> <Self::Aggregate as Aggregate>::Settings;
+    fn settings(&self, ctx: &ComponentContext) -> <Self::Aggregate as SpanAggregator>::Settings;
 
     /// The flush interval. Zero flushes after every batch of spans.
     fn interval(&self) -> Duration;
 
     /// Where to send the metrics.
-    fn output(&self) -> &Output;
+    fn output(&self) -> &OutputBlock;
 }
 
 /// Exported fields.
@@ -43,7 +43,7 @@ pub struct Exports {
 /// Aggregates spans and flushes metrics at an interval.
 pub struct Component<A: AggregationArguments> {
     ctx: ComponentContext,
-    aggregation: Aggregation<A::Aggregate>,
+    aggregation: SpanAggregation<A::Aggregate>,
 }
 
 impl<A: AggregationArguments> fmt::Debug for Component<A> {
@@ -61,7 +61,7 @@ impl<A: AggregationArguments> graph::Component for Component<A> {
         let output = Arc::new(output.of(Signal::Metrics).clone());
         let (settings, interval) = (arguments.settings(&ctx), arguments.interval());
         Ok(Self {
-            aggregation: Aggregation::new(&ctx, settings, interval, output),
+            aggregation: SpanAggregation::new(&ctx, settings, interval, output),
             ctx,
         })
     }

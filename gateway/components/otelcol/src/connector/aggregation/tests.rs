@@ -34,7 +34,7 @@ struct RequestCounter {
     count: i64,
 }
 
-impl Aggregate for RequestCounter {
+impl SpanAggregator for RequestCounter {
     type Settings = String;
 
     fn new(name: Arc<String>, _now: u64) -> Self {
@@ -162,7 +162,7 @@ impl AggregationFixture {
 
     fn instance_with(&self, name: &'static str, interval: Duration) -> TestInstance {
         let output = self.output.clone();
-        let aggregation = Arc::new(Aggregation::new(
+        let aggregation = Arc::new(SpanAggregation::new(
             &self.ctx,
             name.to_owned(),
             interval,
@@ -188,7 +188,7 @@ fn ctx(folder: &tempfile::TempDir) -> ComponentContext {
     ComponentContext::alone("otelcol.connector.requests.x", services)
 }
 
-struct TestInput(Arc<Aggregation<RequestCounter>>);
+struct TestInput(Arc<SpanAggregation<RequestCounter>>);
 
 impl Consumer for TestInput {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {

@@ -15,7 +15,7 @@ use engine::{
 };
 use syntax::ByteSize;
 
-use crate::Handler;
+use crate::AuthHandler;
 
 /// Maximum concurrent requests to one backend. More would only wait in its accept queue.
 const CONSUMERS_MAX: u64 = 10_000;
@@ -67,7 +67,7 @@ pub struct SendingQueue {
     /// The unit of `queue_size`: `requests`, `items` (log records, data points or spans) or
     /// `bytes`.
     #[attr(default = "requests")]
-    pub sizer: Sizer,
+    pub sizer: QueueSizeUnit,
     /// Whether to respond to the client only after the backend responds. Equivalent to
     /// `enabled = false`.
     #[attr(default = false)]
@@ -75,7 +75,7 @@ pub struct SendingQueue {
     /// The handler of an `otelcol.storage.file` component. Queues are durable without it. If it is
     /// set, data that a Collector or Alloy left unsent in that storage is imported once.
     #[attr]
-    pub storage: Option<Handler>,
+    pub storage: Option<AuthHandler>,
     /// Merges queued requests into batches. An `otelcol.processor.batch` directly before this
     /// exporter takes precedence.
     #[block]
@@ -84,7 +84,7 @@ pub struct SendingQueue {
 
 /// The unit of a size.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sizer {
+pub enum QueueSizeUnit {
     /// Accepted requests.
     #[keyword("requests")]
     Requests,
@@ -138,7 +138,7 @@ pub struct QueueBatch {
     /// The unit of the sizes: `items` or `bytes`. With `bytes`, requests are merged until
     /// `flush_timeout` expires or the batch reaches `max_size` (`min_size` if `max_size` is 0).
     #[attr(default = "items")]
-    pub sizer: Sizer,
+    pub sizer: QueueSizeUnit,
 }
 
 impl SendingQueue {
@@ -150,9 +150,9 @@ impl SendingQueue {
         let size = self
             .queue_size
             .map_or(QueueSize::Unbounded, |size| match self.sizer {
-                Sizer::Requests => QueueSize::Requests(size),
-                Sizer::Items => QueueSize::Items(size),
-                Sizer::Bytes => QueueSize::Bytes(size),
+                QueueSizeUnit::Requests => QueueSize::Requests(size),
+                QueueSizeUnit::Items => QueueSize::Items(size),
+                QueueSizeUnit::Bytes => QueueSize::Bytes(size),
             });
         Some(QueueSettings {
             size,
@@ -248,7 +248,7 @@ impl QueueBatch {
 
     fn merging(&self) -> Merging {
         let (items, items_max) = match self.sizer {
-            Sizer::Bytes => (u64::MAX, 0),
+            QueueSizeUnit::Bytes => (u64::MAX, 0),
             _ => (self.min_size, self.max_size()),
         };
         Merging {
@@ -264,11 +264,11 @@ impl QueueBatch {
             0 => self.min_size,
             bytes => bytes,
         };
-        (self.sizer == Sizer::Bytes).then_some(bytes.max(1))
+        (self.sizer == QueueSizeUnit::Bytes).then_some(bytes.max(1))
     }
 
     fn check(&self) -> Result<(), ArgumentError> {
-        if self.sizer == Sizer::Requests {
+        if self.sizer == QueueSizeUnit::Requests {
             return Err(ArgumentError::new(
                 "sizer",
                 "must be \"items\" or \"bytes\"",

@@ -4,11 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use common::{
     ArgumentError,
-    tls::{self, Tpm, pem},
+    tls::{self, TpmBlock, pem},
 };
 use engine::{
     graph::ComponentError,
-    net::tls::{ClientTls, Settings, left_out},
+    net::tls::{ClientTls, TlsSettings, left_out},
 };
 use syntax::Secret;
 
@@ -68,7 +68,7 @@ pub struct ClientTlsBlock {
     /// Loads the private key from a Trusted Platform Module (TPM). Not supported: `enabled` must be
     /// false.
     #[block]
-    pub tpm: Option<Tpm>,
+    pub tpm: Option<TpmBlock>,
 }
 
 /// Checks that the certificate files exist.
@@ -91,7 +91,7 @@ impl ClientTlsBlock {
         protocols: &'static [&'static str],
     ) -> Result<Arc<ClientTls>, ComponentError> {
         let key_pem = self.key_pem.as_ref().map_or("", Secret::expose);
-        let settings = Settings {
+        let settings = TlsSettings {
             ca: pem((&self.ca_file, &self.ca_pem)),
             system_ca: self.include_system_ca_certs_pool,
             certificate: pem((&self.cert_file, &self.cert_pem)),

@@ -17,26 +17,26 @@ pub(super) struct WriteError {
 
 /// Standard streams and files. Files are opened on the first write.
 #[derive(Debug)]
-pub(super) struct Outputs(Mutex<Vec<Output>>);
+pub(super) struct DebugOutputs(Mutex<Vec<DebugOutput>>);
 
 #[derive(Debug)]
-enum Output {
+enum DebugOutput {
     Stdout,
     Stderr,
     File(PathBuf, Option<File>),
 }
 
-impl Outputs {
+impl DebugOutputs {
     /// Creates the outputs, defaulting to standard output.
     pub(super) fn new(paths: &[String]) -> Self {
         let output = |path: &String| match path.as_str() {
-            "stdout" => Output::Stdout,
-            "stderr" => Output::Stderr,
-            path => Output::File(path.strip_prefix("file://").unwrap_or(path).into(), None),
+            "stdout" => DebugOutput::Stdout,
+            "stderr" => DebugOutput::Stderr,
+            path => DebugOutput::File(path.strip_prefix("file://").unwrap_or(path).into(), None),
         };
         let mut outputs: Vec<_> = paths.iter().map(output).collect();
         if outputs.is_empty() {
-            outputs.push(Output::Stdout);
+            outputs.push(DebugOutput::Stdout);
         }
         Self(Mutex::new(outputs))
     }
@@ -59,7 +59,7 @@ impl Outputs {
     }
 }
 
-impl Output {
+impl DebugOutput {
     fn name(&self) -> String {
         match self {
             Self::Stdout => "standard output".to_owned(),
@@ -92,7 +92,7 @@ mod tests {
         std::fs::write(&path, "before\n").unwrap();
         let good = format!("file://{}", path.display());
         let bad = folder.path().join("absent/out").display().to_string();
-        let outputs = Outputs::new(&[bad.clone(), good]);
+        let outputs = DebugOutputs::new(&[bad.clone(), good]);
         for text in ["one", "two"] {
             assert!(outputs.write(text).unwrap_err().to_string().contains(&bad));
         }

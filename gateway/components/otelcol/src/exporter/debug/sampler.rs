@@ -13,7 +13,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 
 /// Allows the first messages of each second, then every Nth.
 #[derive(Debug)]
-pub(super) struct Sampler {
+pub(super) struct LogSampler {
     initial: u64,
     thereafter: u64,
     kinds: Mutex<[SamplingWindow; 6]>,
@@ -25,7 +25,7 @@ struct SamplingWindow {
     seen: u64,
 }
 
-impl Sampler {
+impl LogSampler {
     pub(super) fn new(initial: u64, thereafter: u64) -> Self {
         Self {
             initial,
@@ -67,7 +67,7 @@ mod tests {
 
     /// Returns which of nine messages in one second are written.
     fn written(initial: u64, thereafter: u64) -> Vec<u64> {
-        let sampler = Sampler::new(initial, thereafter);
+        let sampler = LogSampler::new(initial, thereafter);
         (1..10)
             .filter(|_| sampler.allows(Signal::Logs, false))
             .collect()
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn samples_each_kind_separately() {
-        let sampler = Sampler::new(1, 0);
+        let sampler = LogSampler::new(1, 0);
         for signal in Signal::ALL {
             for is_content in [false, true] {
                 assert!(sampler.allows(signal, is_content));

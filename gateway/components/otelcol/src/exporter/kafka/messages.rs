@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use ::kafka::producer::Message;
+use ::kafka::producer::ProducerMessage;
 use bytes::Bytes;
 use engine::{
     batch::Metadata,
@@ -28,7 +28,7 @@ pub(super) enum EncodingError {
 
 /// A message encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Encoding {
+pub(super) enum MessageEncoding {
     /// OTLP in protobuf.
     Protobuf,
     /// OTLP in JSON.
@@ -39,7 +39,7 @@ pub(super) enum Encoding {
 
 /// What to partition by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Partition {
+pub(super) enum PartitionKey {
     /// The resource attributes.
     Resource,
     /// The trace ID.
@@ -48,30 +48,30 @@ pub(super) enum Partition {
 
 /// The routing settings for one signal.
 #[derive(Clone, Debug)]
-pub(super) struct Route {
-    pub(super) encoding: Encoding,
+pub(super) struct SignalRoute {
+    pub(super) encoding: MessageEncoding,
     pub(super) topic: String,
     pub(super) topic_from_metadata: String,
     pub(super) topic_from_attribute: String,
     pub(super) key_from_metadata: String,
     /// Client request headers to copy to records.
     pub(super) headers: Vec<String>,
-    pub(super) partition: Option<Partition>,
+    pub(super) partition: Option<PartitionKey>,
 }
 
 /// Converts requests to records.
 #[derive(Debug)]
 pub(super) struct RecordEncoder {
     /// The routes for logs, metrics and traces, in that order.
-    pub(super) routes: Vec<Route>,
+    pub(super) routes: Vec<SignalRoute>,
     /// Maximum record size.
     pub(super) bytes_max: usize,
 }
 
 /// Records grouped by topic.
-type Records = Vec<(String, Vec<Message>)>;
+type Records = Vec<(String, Vec<ProducerMessage>)>;
 
-impl Encoding {
+impl MessageEncoding {
     /// Parses an encoding name. An empty name selects protobuf.
     pub(super) fn named(signal: Signal, name: &str) -> Result<Self, EncodingError> {
         match name {
@@ -86,7 +86,7 @@ impl Encoding {
     }
 }
 
-impl Route {
+impl SignalRoute {
     /// The client request headers that this route reads.
     pub(super) fn context_keys(&self) -> impl Iterator<Item = String> {
         let keys = [&self.topic_from_metadata, &self.key_from_metadata];
@@ -127,7 +127,7 @@ impl RecordEncoder {
                         );
                         return Err(Verdict::TooLarge { message });
                     }
-                    messages.push(Message {
+                    messages.push(ProducerMessage {
                         key: key.clone(),
                         value,
                         headers: headers.clone(),
@@ -140,7 +140,7 @@ impl RecordEncoder {
     }
 }
 
-impl Route {
+impl SignalRoute {
     fn by_topic(&self, signal: Signal, metadata: &Metadata, body: Bytes) -> Vec<(String, Bytes)> {
         let named = metadata.values(&self.topic_from_metadata).next();
         if let Some(topic) = named.filter(|topic| !topic.is_empty()) {
@@ -149,7 +149,7 @@ impl Route {
         if self.topic_from_attribute.is_empty() {
             return vec![(self.topic.clone(), body)];
         }
-        let mut topics = Interner::default();
+        let mut topics = ValueInterner::default();
         let parts = split(signal, &body, Grain::Resource, |resource| {
             let topic = Resource::new(resource).attribute(&self.topic_from_attribute);
             let topic = topic.and_then(|topic| topic.as_str());
@@ -174,9 +174,9 @@ impl Route {
             let key = key.map(|key| Bytes::copy_from_slice(key.as_bytes()));
             return vec![(key, body)];
         };
-        let mut keys = Interner::default();
+        let mut keys = ValueInterner::default();
         let parts = match partition {
-            Partition::Resource => split(signal, &body, Grain::Resource, |resource| {
+            PartitionKey::Resource => split(signal, &body, Grain::Resource, |resource| {
                 let mut attributes: Vec<_> = Resource::new(resource)
                     .attributes()
                     .map(|attribute| format!("{}={:?}", attribute.key, attribute.value))
@@ -186,7 +186,7 @@ impl Route {
                     .to_be_bytes()
                     .to_vec())
             }),
-            Partition::Trace => split(signal, &body, Grain::Item, |item| {
+            PartitionKey::Trace => split(signal, &body, Grain::Item, |item| {
                 let trace = match signal {
                     Signal::Logs => LogRecord::new(item).trace_id(),
                     _ => Span::new(item).trace_id(),
@@ -205,14 +205,14 @@ impl Route {
     fn encode(&self, signal: Signal, body: Bytes) -> Result<Vec<Bytes>, Verdict> {
         let unreadable = |why: String| Verdict::refused("unreadable", why);
         match self.encoding {
-            Encoding::Protobuf => Ok(vec![body]),
-            Encoding::Json => {
+            MessageEncoding::Protobuf => Ok(vec![body]),
+            MessageEncoding::Json => {
                 let json = protos::json::from_protobuf(signal, &body);
                 Ok(vec![
                     json.map_err(|error| unreadable(error.to_string()))?.into(),
                 ])
             }
-            Encoding::Raw => {
+            MessageEncoding::Raw => {
                 let records = resources(&body)
                     .flat_map(Resource::scopes)
                     .flat_map(|scope| scope.entries());
@@ -230,12 +230,12 @@ impl Route {
 }
 
 /// Assigns consecutive numbers to values in order of first appearance.
-struct Interner<T> {
+struct ValueInterner<T> {
     known: HashMap<T, u64>,
     all: Vec<T>,
 }
 
-impl<T> Default for Interner<T> {
+impl<T> Default for ValueInterner<T> {
     fn default() -> Self {
         Self {
             known: HashMap::new(),
@@ -244,7 +244,7 @@ impl<T> Default for Interner<T> {
     }
 }
 
-impl<T: Clone + Default + Eq + std::hash::Hash> Interner<T> {
+impl<T: Clone + Default + Eq + std::hash::Hash> ValueInterner<T> {
     fn of(&mut self, thing: T) -> u64 {
         let next = self.all.len() as u64;
         let number = *self.known.entry(thing.clone()).or_insert(next);
@@ -269,9 +269,9 @@ mod tests {
 
     use super::*;
 
-    fn route() -> Route {
-        Route {
-            encoding: Encoding::Json,
+    fn route() -> SignalRoute {
+        SignalRoute {
+            encoding: MessageEncoding::Json,
             topic: "usual".to_owned(),
             topic_from_metadata: String::new(),
             topic_from_attribute: String::new(),
@@ -282,7 +282,7 @@ mod tests {
     }
 
     fn record(
-        route: Route,
+        route: SignalRoute,
         metadata: &[(&str, &str)],
         bytes_max: usize,
     ) -> Result<Records, Verdict> {
@@ -347,16 +347,16 @@ mod tests {
         let none = String::new;
         let default_topic = record(route(), &[], 1 << 20).unwrap();
         assert_eq!(shape(&default_topic), [("usual", vec![none()])]);
-        let by_attribute = Route {
+        let by_attribute = SignalRoute {
             topic_from_attribute: "topic".to_owned(),
-            partition: Some(Partition::Trace),
+            partition: Some(PartitionKey::Trace),
             ..route()
         };
         let records = record(by_attribute.clone(), &[], 1 << 20).unwrap();
         let keys = vec!["01".to_owned(), "02".to_owned()];
         let expected = [("a", keys), ("usual", vec!["01".to_owned()])];
         assert_eq!(shape(&records), expected);
-        let by_client = Route {
+        let by_client = SignalRoute {
             topic_from_metadata: "X-Topic".to_owned(),
             key_from_metadata: "x-key".to_owned(),
             headers: vec!["x-key".to_owned()],
@@ -367,8 +367,8 @@ mod tests {
         let records = record(by_client, &headers, 1 << 20).unwrap();
         assert_eq!(shape(&records), [("theirs", vec!["me".to_owned()])]);
         assert_eq!(records[0].1[0].headers[0].1, "me");
-        let by_resource = Route {
-            partition: Some(Partition::Resource),
+        let by_resource = SignalRoute {
+            partition: Some(PartitionKey::Resource),
             ..route()
         };
         assert_eq!(record(by_resource, &[], 1 << 20).unwrap()[0].1.len(), 2);
@@ -376,8 +376,8 @@ mod tests {
 
     #[test]
     fn raw_encoding_writes_log_bodies() {
-        let raw = Route {
-            encoding: Encoding::Raw,
+        let raw = SignalRoute {
+            encoding: MessageEncoding::Raw,
             ..route()
         };
         let records = record(raw, &[], 1 << 20).unwrap();

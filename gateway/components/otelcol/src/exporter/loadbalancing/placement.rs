@@ -19,12 +19,12 @@ const PROBES_MAX: u32 = 10;
 
 /// The hash ring.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Placement {
+pub(super) struct BackendRing {
     /// The backend index at each occupied position.
     taken: BTreeMap<u32, usize>,
 }
 
-impl Placement {
+impl BackendRing {
     /// Builds the ring. Order affects collisions, so `backends` must be sorted by name.
     pub(super) fn new<'a>(backends: impl IntoIterator<Item = &'a str>) -> Self {
         let mut taken = BTreeMap::new();
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn positions_match_the_collector() {
-        let placement = Placement::new([BACKENDS[0]]);
+        let placement = BackendRing::new([BACKENDS[0]]);
         assert_eq!(placement.taken.len(), POINTS as usize);
         // The first five points for this name, from the Collector's own test.
         for place in [0x21ca, 0x29d3, 0x3984, 0x5eaf, 0x8bc1] {
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn removing_a_backend_moves_few_other_keys() {
-        let [five, four] = [5, 4].map(|count| Placement::new(BACKENDS.into_iter().take(count)));
+        let [five, four] = [5, 4].map(|count| BackendRing::new(BACKENDS.into_iter().take(count)));
         let keys: Vec<[u8; 4]> = (0..10_000_u32).map(u32::to_be_bytes).collect();
         let mut moved = 0;
         let mut shares = [0; 5];
@@ -95,6 +95,6 @@ mod tests {
             shares.iter().all(|share| (1000..3500).contains(share)),
             "{shares:?}"
         );
-        assert_eq!(Placement::new([]).owner(b"x"), None);
+        assert_eq!(BackendRing::new([]).owner(b"x"), None);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use common::{ArgumentError, kubernetes::Service};
+use common::{ArgumentError, kubernetes::ClusterService};
 use engine::{discovery::join_host_port, graph::ComponentError};
 use tokio::{
     net::lookup_host,
@@ -13,16 +13,16 @@ use tokio::{
 /// then `static`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub(super) struct Resolver {
+pub(super) struct ResolverBlock {
     /// A fixed list of backends.
     #[block(name = "static")]
-    list: Option<Static>,
+    list: Option<StaticResolver>,
     /// Resolves backends from a DNS name.
     #[block]
-    dns: Option<Dns>,
+    dns: Option<DnsResolver>,
     /// Watches a Service in the Kubernetes cluster that Corten runs in.
     #[block]
-    kubernetes: Option<Kubernetes>,
+    kubernetes: Option<KubernetesResolver>,
     /// Not supported. Use `dns` with Cloud Map's DNS name instead.
     #[block]
     aws_cloud_map: Option<AwsCloudMap>,
@@ -31,7 +31,7 @@ pub(super) struct Resolver {
 /// A fixed list of backends.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub(super) struct Static {
+pub(super) struct StaticResolver {
     /// Backends as `host:port`. The port defaults to 4317.
     #[attr]
     hostnames: Vec<String>,
@@ -40,7 +40,7 @@ pub(super) struct Static {
 /// Uses the IP addresses of a DNS name as backends.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub(super) struct Dns {
+pub(super) struct DnsResolver {
     /// The DNS name to resolve.
     #[attr]
     hostname: String,
@@ -58,7 +58,7 @@ pub(super) struct Dns {
 /// Uses the pods behind a Kubernetes Service as backends. Corten's service account needs permission
 /// to list and watch `endpointslices`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Kubernetes {
+pub(super) struct KubernetesResolver {
     /// The Service, as `name` or `name.namespace`.
     #[attr]
     service: String,
@@ -104,7 +104,7 @@ pub(super) struct AwsCloudMap {
 /// The default backend port.
 const PORT: u16 = 4317;
 
-impl Resolver {
+impl ResolverBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         match self {
             Self {
@@ -143,7 +143,7 @@ impl Resolver {
         mut found: impl FnMut(Result<BTreeSet<String>, String>) + Send,
     ) -> Result<(), ComponentError> {
         if let Some(kubernetes) = &self.kubernetes {
-            let service = Service::new(&kubernetes.service);
+            let service = ClusterService::new(&kubernetes.service);
             let with_ports = |hosts: BTreeSet<String>| kubernetes.backends(&hosts);
             let mut found = |hosts: Result<_, String>| found(hosts.map(with_ports));
             return service
@@ -161,7 +161,7 @@ impl Resolver {
     }
 }
 
-impl Static {
+impl StaticResolver {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.hostnames.is_empty() {
             Err(ArgumentError::new(
@@ -174,7 +174,7 @@ impl Static {
     }
 }
 
-impl Dns {
+impl DnsResolver {
     fn check(&self) -> Result<(), ArgumentError> {
         let refuse = |argument, why: &str| Err(ArgumentError::new(argument, why));
         if self.hostname.is_empty() {
@@ -203,7 +203,7 @@ impl Dns {
     }
 }
 
-impl Kubernetes {
+impl KubernetesResolver {
     fn backends(&self, hosts: &BTreeSet<String>) -> BTreeSet<String> {
         let of_host = |host: &String| match &self.ports[..] {
             [] => vec![host.clone()],

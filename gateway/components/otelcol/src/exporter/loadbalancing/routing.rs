@@ -1,10 +1,12 @@
 //! Routing keys, computed as in the Collector where possible.
 
 use bytes::Bytes;
-use protos::{AttributeValue, Grain, LogRecord, Metric, Part, Resource, Signal, Span, resources};
+use protos::{
+    AttributeValue, Grain, LogRecord, Metric, Resource, Signal, Span, SplitPart, resources,
+};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::placement::Placement;
+use super::placement::BackendRing;
 use crate::sharing;
 
 /// What to route by.
@@ -38,7 +40,12 @@ impl RoutingKey {
     }
 
     /// Splits a request by backend index.
-    pub(super) fn split(self, signal: Signal, body: &Bytes, placement: &Placement) -> Vec<Part> {
+    pub(super) fn split(
+        self,
+        signal: Signal,
+        body: &Bytes,
+        placement: &BackendRing,
+    ) -> Vec<SplitPart> {
         let owner = |key: &[u8]| placement.owner(key).unwrap_or_default() as u64;
         let hashed = |key: u64| owner(&key.to_be_bytes());
         match self {
@@ -174,7 +181,7 @@ mod tests {
 
     #[test]
     fn series_goes_to_one_backend() {
-        let placement = Placement::new(["a", "b", "c"]);
+        let placement = BackendRing::new(["a", "b", "c"]);
         let parts = RoutingKey::StreamId.split(Signal::Metrics, &request(), &placement);
         assert!(parts.len() > 1, "{parts:?}");
         let mut owners = std::collections::BTreeMap::new();
@@ -195,7 +202,7 @@ mod tests {
 
     #[test]
     fn metric_and_resource_go_to_one_backend() {
-        let placement = Placement::new(["a", "b", "c"]);
+        let placement = BackendRing::new(["a", "b", "c"]);
         for (key, most) in [
             (RoutingKey::Metric, 2),
             (RoutingKey::Resource, 1),

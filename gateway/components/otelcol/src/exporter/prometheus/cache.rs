@@ -37,7 +37,7 @@ pub(super) struct SeriesCache {
 
 /// One request's changes to the cache. They are rolled back unless [committed](Self::commit).
 #[derive(Debug)]
-pub(super) struct Transaction<'c> {
+pub(super) struct CacheTransaction<'c> {
     cache: &'c SeriesCache,
     now: Instant,
     begun: Vec<(u64, i64)>,
@@ -54,8 +54,8 @@ impl SeriesCache {
     }
 
     /// Starts a transaction.
-    pub(super) fn begin(&self) -> Transaction<'_> {
-        Transaction {
+    pub(super) fn begin(&self) -> CacheTransaction<'_> {
+        CacheTransaction {
             cache: self,
             now: Instant::now(),
             begun: Vec::new(),
@@ -73,7 +73,7 @@ impl SeriesCache {
     }
 }
 
-impl SeriesState for Transaction<'_> {
+impl SeriesState for CacheTransaction<'_> {
     fn begins(&mut self, labels: &[u8], start: i64) -> bool {
         let Some(starts) = &self.cache.starts else {
             return false;
@@ -99,7 +99,7 @@ impl SeriesState for Transaction<'_> {
     }
 }
 
-impl Transaction<'_> {
+impl CacheTransaction<'_> {
     /// Keeps the changes, once the series have been forwarded.
     pub(super) fn commit(mut self) {
         self.described.clear();
@@ -115,7 +115,7 @@ impl Transaction<'_> {
     }
 }
 
-impl Drop for Transaction<'_> {
+impl Drop for CacheTransaction<'_> {
     fn drop(&mut self) {
         if self.described.is_empty() {
             return;

@@ -11,14 +11,14 @@ use common::blocks::{
 use engine::{
     batch::{Codec, Metadata},
     graph::{ComponentError, ErrorContext},
-    net::grpc_client::Fault,
+    net::grpc_client::CallError,
 };
 use http::{HeaderMap, StatusCode, Uri, uri::PathAndQuery};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::strategy::{Document, Strategy};
-use crate::exporter::otlp::{Backend, Client};
+use super::strategy::{SamplingStrategy, StrategyDocument};
+use crate::exporter::otlp::{GrpcBackend, GrpcClientBlock};
 
 /// The gRPC method that returns a service's strategy.
 pub(super) const METHOD: &str = "/jaeger.api_v2.SamplingManager/GetSamplingStrategy";
@@ -35,7 +35,7 @@ const CACHE_ENTRIES_MAX: usize = 10_000;
 /// Where to get the sampling strategies. Set exactly one of `content`, `file` and `remote`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub(super) struct Source {
+pub(super) struct StrategySource {
     /// The strategies document itself, for example from `local.file`.
     #[attr(default)]
     content: String,
@@ -48,10 +48,10 @@ pub(super) struct Source {
     reload_interval: Duration,
     /// A gRPC server to proxy strategy requests to.
     #[block]
-    remote: Option<Client>,
+    remote: Option<GrpcClientBlock>,
 }
 
-impl Source {
+impl StrategySource {
     fn check(&self) -> Result<(), String> {
         let given = [
             !self.content.is_empty(),
@@ -69,12 +69,12 @@ impl Source {
     ///
     /// # Errors
     /// Fails with a message that names the invalid argument.
-    pub(super) fn remote(&self) -> Result<Option<Remote>, ComponentError> {
+    pub(super) fn remote(&self) -> Result<Option<RemoteStrategyClient>, ComponentError> {
         let Some(client) = &self.remote else {
             return Ok(None);
         };
-        Ok(Some(Remote {
-            backend: Backend::to(client, TIMEOUT).context("source.remote")?,
+        Ok(Some(RemoteStrategyClient {
+            backend: GrpcBackend::to(client, TIMEOUT).context("source.remote")?,
             codec: client
                 .connection
                 .compression
@@ -89,9 +89,9 @@ impl Source {
     ///
     /// # Errors
     /// Fails if it is unreadable or invalid.
-    pub(super) async fn document(&self) -> Result<Document, ComponentError> {
+    pub(super) async fn document(&self) -> Result<StrategyDocument, ComponentError> {
         if !self.content.is_empty() {
-            let document = Document::read(self.content.as_bytes());
+            let document = StrategyDocument::read(self.content.as_bytes());
             return Ok(document.map_err(|error| format!("source.content {error}"))?);
         }
         let file = &self.file;
@@ -103,11 +103,11 @@ impl Source {
                     .into()
             }
         };
-        Ok(Document::read(&text).map_err(|error| format!("{file} {error}"))?)
+        Ok(StrategyDocument::read(&text).map_err(|error| format!("{file} {error}"))?)
     }
 
     /// Reloads the file periodically, keeping the previous document on error.
-    pub(super) async fn follow(&self, current: &ArcSwap<Document>) {
+    pub(super) async fn follow(&self, current: &ArcSwap<StrategyDocument>) {
         if self.file.is_empty() || self.reload_interval.is_zero() {
             return pending().await;
         }
@@ -145,11 +145,11 @@ async fn fetch(url: &Uri) -> Result<Bytes, ComponentError> {
 }
 
 /// A client for a remote server, with a response cache.
-pub(super) struct Remote {
-    backend: Backend,
+pub(super) struct RemoteStrategyClient {
+    backend: GrpcBackend,
     codec: Codec,
     cache_ttl: Duration,
-    cached: Mutex<HashMap<String, (Instant, Strategy)>>,
+    cached: Mutex<HashMap<String, (Instant, SamplingStrategy)>>,
 }
 
 /// Jaeger's `SamplingStrategyParameters` message.
@@ -159,12 +159,12 @@ pub(super) struct StrategyRequest {
     pub(super) service: String,
 }
 
-impl Remote {
+impl RemoteStrategyClient {
     /// Returns the strategy for `service`.
     ///
     /// # Errors
     /// Fails if the call fails or the response is invalid.
-    pub(super) async fn strategy(&self, service: &str) -> Result<Strategy, String> {
+    pub(super) async fn strategy(&self, service: &str) -> Result<SamplingStrategy, String> {
         let service = service.to_owned();
         if let Some(strategy) = self.cached(&service) {
             return Ok(strategy);
@@ -179,23 +179,23 @@ impl Remote {
             .call(method, self.codec, message, &nobody)
             .await?;
         let answer = answer.map_err(|fault| match fault {
-            Fault::Status(status) => format!("{}: {}", status.code(), status.message()),
-            Fault::NoAnswer(fault) => fault.to_string(),
+            CallError::Status(status) => format!("{}: {}", status.code(), status.message()),
+            CallError::NoAnswer(fault) => fault.to_string(),
         })?;
-        let strategy = Strategy::decode(answer);
+        let strategy = SamplingStrategy::decode(answer);
         let strategy =
             strategy.map_err(|error| format!("invalid strategy in the response: {error}"))?;
         self.remember(service, &strategy);
         Ok(strategy)
     }
 
-    fn cached(&self, service: &str) -> Option<Strategy> {
+    fn cached(&self, service: &str) -> Option<SamplingStrategy> {
         let cached = self.cached.lock().ok()?;
         let (since, strategy) = cached.get(service)?;
         (since.elapsed() < self.cache_ttl).then(|| strategy.clone())
     }
 
-    fn remember(&self, service: String, strategy: &Strategy) {
+    fn remember(&self, service: String, strategy: &SamplingStrategy) {
         if self.cache_ttl.is_zero() {
             return;
         }

@@ -9,7 +9,7 @@ const DEFAULT_PROBABILITY: f64 = 0.001;
 
 /// Jaeger's `SamplingStrategyResponse` message.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Strategy {
+pub(super) struct SamplingStrategy {
     #[prost(enumeration = "StrategyKind", tag = "1")]
     kind: i32,
     #[prost(message, optional, tag = "2")]
@@ -64,7 +64,7 @@ struct OperationStrategy {
     share: Option<ProbabilisticStrategy>,
 }
 
-impl Strategy {
+impl SamplingStrategy {
     fn share(share: f64) -> Self {
         Self {
             kind: StrategyKind::Probabilistic.into(),
@@ -111,12 +111,12 @@ impl Strategy {
 
 /// The strategies of all services.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Document {
-    others: Strategy,
-    services: HashMap<String, Strategy>,
+pub(super) struct StrategyDocument {
+    others: SamplingStrategy,
+    services: HashMap<String, SamplingStrategy>,
 }
 
-impl Document {
+impl StrategyDocument {
     /// Parses a document in the format of Jaeger's `--sampling.strategies-file`.
     ///
     /// # Errors
@@ -131,7 +131,7 @@ impl Document {
     fn of(document: &Json) -> Result<Self, String> {
         let others = match part(document, "default_strategy")? {
             Some(strategy) => service(strategy)?,
-            None => Strategy::share(DEFAULT_PROBABILITY),
+            None => SamplingStrategy::share(DEFAULT_PROBABILITY),
         };
         let mut services = HashMap::new();
         for strategy in list(document, "service_strategies")? {
@@ -143,14 +143,14 @@ impl Document {
     }
 
     /// Returns the strategy for `service`.
-    pub(super) fn strategy(&self, service: &str) -> Strategy {
+    pub(super) fn strategy(&self, service: &str) -> SamplingStrategy {
         self.services.get(service).unwrap_or(&self.others).clone()
     }
 }
 
 /// Adds the default per-operation rules that a service does not override. A purely rate-limited
 /// service inherits none.
-fn inherit(service: &mut Strategy, others: &Strategy) {
+fn inherit(service: &mut SamplingStrategy, others: &SamplingStrategy) {
     let Some(usual) = &others.operations else {
         return;
     };
@@ -173,7 +173,7 @@ fn inherit(service: &mut Strategy, others: &Strategy) {
     }
 }
 
-fn service(strategy: &Json) -> Result<Strategy, String> {
+fn service(strategy: &Json) -> Result<SamplingStrategy, String> {
     let mut found = rule(strategy)?;
     let rules = list(strategy, "operation_strategies")?;
     if rules.is_empty() {
@@ -200,7 +200,7 @@ fn service(strategy: &Json) -> Result<Strategy, String> {
     Ok(found)
 }
 
-fn rule(strategy: &Json) -> Result<Strategy, String> {
+fn rule(strategy: &Json) -> Result<SamplingStrategy, String> {
     let parameter = match &strategy["param"] {
         Json::Null => 0.0,
         parameter => parameter
@@ -208,13 +208,13 @@ fn rule(strategy: &Json) -> Result<Strategy, String> {
             .ok_or_else(|| format!("param must be a number, not {parameter}"))?,
     };
     Ok(match text(strategy, "type")? {
-        "probabilistic" => Strategy::share(parameter),
-        "ratelimiting" => Strategy {
+        "probabilistic" => SamplingStrategy::share(parameter),
+        "ratelimiting" => SamplingStrategy {
             kind: StrategyKind::RateLimiting.into(),
             rate: Some(RateLimitingStrategy {
                 per_second: parameter as i32,
             }),
-            ..Strategy::default()
+            ..SamplingStrategy::default()
         },
         other => {
             tracing::warn!(
@@ -222,7 +222,7 @@ fn rule(strategy: &Json) -> Result<Strategy, String> {
                 "unknown strategy type, expected probabilistic or ratelimiting; sampling with \
                  probability 0.001"
             );
-            Strategy::share(DEFAULT_PROBABILITY)
+            SamplingStrategy::share(DEFAULT_PROBABILITY)
         }
     })
 }
@@ -300,7 +300,7 @@ mod tests {
 
     #[test]
     fn services_inherit_operation_strategies() {
-        let document = Document::read(DOCUMENT.as_bytes()).unwrap();
+        let document = StrategyDocument::read(DOCUMENT.as_bytes()).unwrap();
         let rate = json!({
             "strategyType": "RATE_LIMITING",
             "rateLimitingSampling": {"maxTracesPerSecond": 5},
@@ -322,15 +322,21 @@ mod tests {
             let strategy = document.strategy(service);
             assert_eq!(strategy.to_json(), expected, "{service}");
             let sent = strategy.encode_to_vec();
-            assert_eq!(Strategy::decode(&*sent).unwrap(), strategy, "{service}");
+            assert_eq!(
+                SamplingStrategy::decode(&*sent).unwrap(),
+                strategy,
+                "{service}"
+            );
         }
     }
 
     #[test]
     fn defaults_to_one_in_a_thousand() {
         for text in ["null", "{}", r#"{"service_strategies": null}"#] {
-            let strategy = Document::read(text.as_bytes()).unwrap().strategy("a");
-            assert_eq!(strategy, Strategy::share(0.001), "{text}");
+            let strategy = StrategyDocument::read(text.as_bytes())
+                .unwrap()
+                .strategy("a");
+            assert_eq!(strategy, SamplingStrategy::share(0.001), "{text}");
         }
     }
 
@@ -349,7 +355,7 @@ mod tests {
                 "must be a number",
             ),
         ] {
-            let error = Document::read(text.as_bytes()).unwrap_err();
+            let error = StrategyDocument::read(text.as_bytes()).unwrap_err();
             assert!(error.contains(why), "{text}: {error}");
         }
     }

@@ -12,7 +12,7 @@ const SHOP: &str =
     r#"{"service_strategies": [{"service": "shop", "type": "ratelimiting", "param": 7}]}"#;
 
 async fn send(
-    http: &Http,
+    http: &HttpServerBlock,
     provider: &StrategyProvider,
     request: http::request::Builder,
 ) -> (StatusCode, Bytes) {
@@ -89,7 +89,7 @@ async fn rejects_invalid_requests() {
 async fn reloads_file_and_ignores_invalid_content() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("strategies.json");
-    let source: Source = decode(&format!(
+    let source: StrategySource = decode(&format!(
         "file = \"{}\"\nreload_interval = \"1ms\"",
         file.display()
     ))

@@ -60,7 +60,7 @@ impl ActionBlock {
     ///
     /// # Errors
     /// Fails if an argument is missing, invalid or not used by the action.
-    pub(super) fn compile(&self) -> Result<Action, ArgumentError> {
+    pub(super) fn compile(&self) -> Result<AttributeAction, ArgumentError> {
         let name = self.action.to_ascii_lowercase();
         let has_pattern = !self.pattern.is_empty();
         if self.key.is_empty() && !(has_pattern && matches!(&*name, "delete" | "hash")) {
@@ -113,19 +113,19 @@ impl ActionBlock {
             }
         };
         let operation = match &*name {
-            "insert" => Operation::Insert(self.source()?),
-            "update" => Operation::Update(self.source()?),
-            "upsert" => Operation::Upsert(self.source()?),
-            "delete" => Operation::Delete(pattern()?),
-            "hash" => Operation::Hash(pattern()?),
+            "insert" => AttributeOperation::Insert(self.source()?),
+            "update" => AttributeOperation::Update(self.source()?),
+            "upsert" => AttributeOperation::Upsert(self.source()?),
+            "delete" => AttributeOperation::Delete(pattern()?),
+            "hash" => AttributeOperation::Hash(pattern()?),
             "extract" => {
                 let missing = || ArgumentError::new("pattern", "is required for action extract");
-                Operation::Extract(Extraction::new(pattern()?.ok_or_else(missing)?)?)
+                AttributeOperation::Extract(RegexExtraction::new(pattern()?.ok_or_else(missing)?)?)
             }
-            "convert" => Operation::Convert(match &*self.converted_type {
-                "string" => Type::Text,
-                "int" => Type::Int,
-                "double" => Type::Double,
+            "convert" => AttributeOperation::Convert(match &*self.converted_type {
+                "string" => TargetType::Text,
+                "int" => TargetType::Int,
+                "double" => TargetType::Double,
                 _ => {
                     let reason = "must be string, int or double";
                     return Err(ArgumentError::new("converted_type", reason));
@@ -136,30 +136,30 @@ impl ActionBlock {
                 return Err(ArgumentError::new("action", reason));
             }
         };
-        Ok(Action {
+        Ok(AttributeAction {
             key: self.key.clone(),
             operation,
         })
     }
 
-    fn source(&self) -> Result<Source, ArgumentError> {
+    fn source(&self) -> Result<ValueSource, ArgumentError> {
         if let Some(value) = &self.value {
             let encoded = encode(value);
             let reason = "must be a string, a number or a boolean";
             return encoded
-                .map(Source::Value)
+                .map(ValueSource::Value)
                 .ok_or_else(|| ArgumentError::new("value", reason));
         }
         if !self.from_attribute.is_empty() {
-            return Ok(Source::Attribute(self.from_attribute.clone()));
+            return Ok(ValueSource::Attribute(self.from_attribute.clone()));
         }
         Ok(match &*self.from_context {
-            "client.address" => Source::Address,
+            "client.address" => ValueSource::Address,
             key => match key.strip_prefix("auth.") {
-                Some(attribute) => Source::Metadata(attribute_key(attribute)),
+                Some(attribute) => ValueSource::Metadata(attribute_key(attribute)),
                 None => {
                     let header = key.strip_prefix("metadata.").unwrap_or(key);
-                    Source::Metadata(header.to_owned())
+                    ValueSource::Metadata(header.to_owned())
                 }
             },
         })
@@ -168,25 +168,25 @@ impl ActionBlock {
 
 /// A compiled action.
 #[derive(Debug)]
-pub(super) struct Action {
+pub(super) struct AttributeAction {
     key: String,
-    operation: Operation,
+    operation: AttributeOperation,
 }
 
 #[derive(Debug)]
-enum Operation {
-    Insert(Source),
-    Update(Source),
-    Upsert(Source),
+enum AttributeOperation {
+    Insert(ValueSource),
+    Update(ValueSource),
+    Upsert(ValueSource),
     Delete(Option<Regex>),
     Hash(Option<Regex>),
-    Extract(Extraction),
-    Convert(Type),
+    Extract(RegexExtraction),
+    Convert(TargetType),
 }
 
 /// The source of a value.
 #[derive(Debug)]
-enum Source {
+enum ValueSource {
     Value(Encoded<'static>),
     Attribute(String),
     Metadata(String),
@@ -195,43 +195,44 @@ enum Source {
 }
 
 #[derive(Debug)]
-struct Extraction {
+struct RegexExtraction {
     regex: Regex,
     /// The names of the capture groups, in order.
     keys: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Type {
+enum TargetType {
     Text,
     Int,
     Double,
 }
 
-impl Action {
+impl AttributeAction {
     /// Resolves the request context once for all items of a batch.
-    pub(super) fn bind(&self, context: &Context) -> Bound<'_> {
-        let (Operation::Insert(source) | Operation::Update(source) | Operation::Upsert(source)) =
-            &self.operation
+    pub(super) fn bind(&self, context: &Context) -> BoundAction<'_> {
+        let (AttributeOperation::Insert(source)
+        | AttributeOperation::Update(source)
+        | AttributeOperation::Upsert(source)) = &self.operation
         else {
-            return Bound {
+            return BoundAction {
                 action: self,
                 value: None,
             };
         };
         let value = match source {
-            Source::Value(value) => Some(value.lend()),
-            Source::Attribute(_) => None,
-            Source::Metadata(key) => {
+            ValueSource::Value(value) => Some(value.lend()),
+            ValueSource::Attribute(_) => None,
+            ValueSource::Metadata(key) => {
                 let values: Vec<&str> = context.metadata.values(key).collect();
                 (!values.is_empty()).then(|| Encoded::from(&*values.join(";")))
             }
-            Source::Address => {
+            ValueSource::Address => {
                 let address = context.client.map(|address| address.to_string());
                 Some(Encoded::from(&*address.unwrap_or_default()))
             }
         };
-        Bound {
+        BoundAction {
             action: self,
             value,
         }
@@ -239,28 +240,28 @@ impl Action {
 }
 
 /// An action bound to one batch.
-pub(super) struct Bound<'a> {
-    action: &'a Action,
+pub(super) struct BoundAction<'a> {
+    action: &'a AttributeAction,
     /// The value to set, if it is the same for all items.
     value: Option<Encoded<'a>>,
 }
 
-impl Bound<'_> {
+impl BoundAction<'_> {
     /// Applies the action to an item's attributes.
     pub(super) fn apply<'a>(&'a self, list: &mut AttributeList<'a>) {
         let key = &*self.action.key;
         match &self.action.operation {
-            Operation::Insert(source) if list.get(key).is_none() => self.set(source, list),
-            Operation::Update(source) if list.get(key).is_some() => self.set(source, list),
-            Operation::Upsert(source) => self.set(source, list),
-            Operation::Insert(_) | Operation::Update(_) => {}
-            Operation::Delete(pattern) => {
+            AttributeOperation::Insert(source) if list.get(key).is_none() => self.set(source, list),
+            AttributeOperation::Update(source) if list.get(key).is_some() => self.set(source, list),
+            AttributeOperation::Upsert(source) => self.set(source, list),
+            AttributeOperation::Insert(_) | AttributeOperation::Update(_) => {}
+            AttributeOperation::Delete(pattern) => {
                 list.remove(key);
                 if let Some(pattern) = pattern {
                     list.retain(|key| !pattern.is_match(key));
                 }
             }
-            Operation::Hash(pattern) => {
+            AttributeOperation::Hash(pattern) => {
                 if let Some(hashed) = list.get(key).map(|value| hash(&value.view())) {
                     list.set(key, hashed);
                 }
@@ -268,8 +269,8 @@ impl Bound<'_> {
                     list.update(|key, value| pattern.is_match(key).then(|| hash(&value)));
                 }
             }
-            Operation::Extract(extraction) => extraction.apply(key, list),
-            Operation::Convert(wanted) => {
+            AttributeOperation::Extract(extraction) => extraction.apply(key, list),
+            AttributeOperation::Convert(wanted) => {
                 let found = list.get(key).map(|value| wanted.of(&value.view()));
                 if let Some(Some(converted)) = found {
                     list.set(key, converted);
@@ -278,9 +279,9 @@ impl Bound<'_> {
         }
     }
 
-    fn set<'a>(&'a self, source: &Source, list: &mut AttributeList<'a>) {
+    fn set<'a>(&'a self, source: &ValueSource, list: &mut AttributeList<'a>) {
         let value = match source {
-            Source::Attribute(from) => list.get(from).cloned(),
+            ValueSource::Attribute(from) => list.get(from).cloned(),
             _ => self.value.as_ref().map(Encoded::lend),
         };
         if let Some(value) = value {
@@ -289,7 +290,7 @@ impl Bound<'_> {
     }
 }
 
-impl Extraction {
+impl RegexExtraction {
     fn new(regex: Regex) -> Result<Self, ArgumentError> {
         let names = regex.capture_names().skip(1);
         let keys: Option<Vec<String>> = names
@@ -331,7 +332,7 @@ fn hash(value: &AttributeValue<'_>) -> Encoded<'static> {
     format!("{sum:x}").as_str().into()
 }
 
-impl Type {
+impl TargetType {
     /// Converts a value. Returns `None` if it already has this type or cannot be converted.
     fn of(self, value: &AttributeValue<'_>) -> Option<Encoded<'static>> {
         use AttributeValue::{Bool, Double, Int, Text};

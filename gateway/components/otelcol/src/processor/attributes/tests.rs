@@ -30,18 +30,18 @@ fn int(key: &str, value: i64) -> KeyValue {
     pair(key, Value::IntValue(value))
 }
 
-fn editor(signal: Signal, arguments: &str) -> Editor {
+fn editor(signal: Signal, arguments: &str) -> AttributeEditor {
     let text = format!("{arguments}\noutput {{ }}");
     let arguments: Arguments = decode(&text).unwrap();
-    let selection = Selection::new(
+    let selection = ItemSelection::new(
         signal,
         arguments.include.as_ref(),
         arguments.exclude.as_ref(),
     )
     .unwrap();
-    Editor {
+    AttributeEditor {
         selections: vec![(signal, selection)],
-        ..Editor::compile(&arguments).unwrap()
+        ..AttributeEditor::compile(&arguments).unwrap()
     }
 }
 
@@ -579,7 +579,7 @@ fn match_properties_must_fit_the_signal() {
     ] {
         let text = format!("include {{\nmatch_type = \"strict\"\n{block}\n}}\noutput {{ }}");
         let arguments: Arguments = decode(&text).unwrap();
-        let error = Selection::new(signal, arguments.include.as_ref(), None).unwrap_err();
+        let error = ItemSelection::new(signal, arguments.include.as_ref(), None).unwrap_err();
         assert!(
             error.argument == "include" && error.message.contains(said),
             "{error}"

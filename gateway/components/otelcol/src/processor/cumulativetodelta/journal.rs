@@ -16,7 +16,7 @@ use engine::{
     delivery::{body_of, record_of},
     graph::ComponentContext,
 };
-use protos::{Deltas, First, Latest};
+use protos::{DeltaState, FirstPointPolicy, LatestPoints};
 use tokio::{
     sync::OnceCell,
     time::{sleep, timeout},
@@ -37,7 +37,7 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 
 /// The journals of all tenants, opened on first use.
 #[derive(Default)]
-pub(super) struct Journals(Mutex<HashMap<Tenant, Arc<OnceCell<CumulativeJournal>>>>);
+pub(super) struct TenantJournals(Mutex<HashMap<Tenant, Arc<OnceCell<CumulativeJournal>>>>);
 
 /// The journal of one tenant.
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ pub(super) struct CumulativeJournal {
     begun: u64,
 }
 
-impl Journals {
+impl TenantJournals {
     /// Returns a tenant's journal. On first use, its values are loaded into `deltas`.
     ///
     /// # Errors
@@ -57,13 +57,13 @@ impl Journals {
         &self,
         ctx: &ComponentContext,
         tenant: &Tenant,
-        deltas: &Arc<Mutex<Deltas>>,
+        deltas: &Arc<Mutex<DeltaState>>,
     ) -> Result<CumulativeJournal, Refusal> {
         let place = lock(&self.0).entry(tenant.clone()).or_default().clone();
         let journal = place.get_or_try_init(|| async {
             let journal = CumulativeJournal::open(ctx, tenant).await?;
             let (latest, _) = journal.read().await?;
-            lock(deltas).convert(&latest.encode(), First::Dropped, |_| true);
+            lock(deltas).convert(&latest.encode(), FirstPointPolicy::Dropped, |_| true);
             Ok(journal)
         });
         let journal = journal.await.cloned();
@@ -133,8 +133,8 @@ impl CumulativeJournal {
     }
 
     /// Returns the last data point of each series, and the positions of all records.
-    async fn read(&self) -> Result<(Latest, Vec<wal::Position>), String> {
-        let (mut latest, mut records) = (Latest::default(), Vec::new());
+    async fn read(&self) -> Result<(LatestPoints, Vec<wal::Position>), String> {
+        let (mut latest, mut records) = (LatestPoints::default(), Vec::new());
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
         while (records.len() as u64) < self.queue.pending_records() {
             let Ok(entry) = timeout(READ_WAIT, reader.next()).await else {

@@ -11,14 +11,14 @@ use engine::{
 };
 
 use super::{
-    super::points::{CUMULATIVE, DELTA, Output, gauge, metrics, point, sum},
+    super::points::{CUMULATIVE, DELTA, RecordingOutput, gauge, metrics, point, sum},
     *,
 };
 
 /// A component with its output and WAL directory.
 struct Fixture {
     ctx: ComponentContext,
-    output: Arc<Output>,
+    output: Arc<RecordingOutput>,
     component: Component,
     folder: tempfile::TempDir,
 }
@@ -32,7 +32,7 @@ impl Fixture {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
         let ctx = ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services);
-        let output = Arc::<Output>::default();
+        let output = Arc::<RecordingOutput>::default();
         Self {
             component: build(arguments, &ctx, &output),
             ctx,
@@ -54,7 +54,7 @@ impl Fixture {
     }
 }
 
-fn build(arguments: &str, ctx: &ComponentContext, output: &Arc<Output>) -> Component {
+fn build(arguments: &str, ctx: &ComponentContext, output: &Arc<RecordingOutput>) -> Component {
     let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}")).unwrap();
     Component::new(&arguments, ctx.clone(), output.clone()).unwrap()
 }

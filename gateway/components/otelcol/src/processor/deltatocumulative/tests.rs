@@ -6,7 +6,7 @@ use common::testing::decode;
 use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
 
 use super::{
-    super::points::{CUMULATIVE, DELTA, Output, gauge, metrics, point, sum},
+    super::points::{CUMULATIVE, DELTA, RecordingOutput, gauge, metrics, point, sum},
     *,
 };
 
@@ -14,7 +14,7 @@ use super::{
 async fn deltas_are_accumulated() {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     let ctx = ComponentContext::alone("otelcol.processor.deltatocumulative.x", services);
-    let output = Arc::<Output>::default();
+    let output = Arc::<RecordingOutput>::default();
     let component = |arguments: &str| {
         let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}")).unwrap();
         Component::new(&arguments, ctx.clone(), output.clone())

@@ -10,9 +10,9 @@ fn arguments(text: &str) -> Result<Arguments, String> {
 
 /// Returns the filtered request, or `None` if nothing is dropped.
 fn left(text: &str, signal: Signal, request: &Value) -> Option<Value> {
-    let rules = Rules::new(&arguments(text).unwrap(), "example").unwrap();
+    let rules = FilterRules::new(&arguments(text).unwrap(), "example").unwrap();
     let body = json::to_protobuf(signal, request.to_string().as_bytes(), &Budget::default());
-    let left = rules.apply(signal, &body.unwrap(), &Client::default());
+    let left = rules.apply(signal, &body.unwrap(), &ClientInfo::default());
     left.unwrap().map(|body| {
         let json = json::from_protobuf(signal, &body).unwrap();
         serde_json::from_str(&json).unwrap()

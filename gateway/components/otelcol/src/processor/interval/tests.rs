@@ -6,13 +6,13 @@ use common::testing::decode;
 use engine::{batch::MemoryBudget, graph::ComponentError, services::Services, telemetry::Logs};
 
 use super::{
-    super::points::{CUMULATIVE, DELTA, Output, gauge, metrics, point, shown, sum},
+    super::points::{CUMULATIVE, DELTA, RecordingOutput, gauge, metrics, point, shown, sum},
     *,
 };
 
 /// A running component.
 struct Fixture {
-    output: Arc<Output>,
+    output: Arc<RecordingOutput>,
     intake: Intake,
     component: Arc<Component>,
     stop: CancellationToken,
@@ -20,7 +20,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn run(services: &Services, output: &Arc<Output>, interval: &str) -> Self {
+    fn run(services: &Services, output: &Arc<RecordingOutput>, interval: &str) -> Self {
         let arguments: Arguments =
             decode(&format!("interval = \"{interval}\"\noutput {{ }}")).unwrap();
         let ctx = ComponentContext::alone("otelcol.processor.interval.x", services.clone());
@@ -68,7 +68,7 @@ fn services(folder: &tempfile::TempDir) -> Services {
 async fn forwards_latest_points_across_restart() {
     let folder = tempfile::tempdir().unwrap();
     let services = services(&folder);
-    let output = Arc::<Output>::default();
+    let output = Arc::<RecordingOutput>::default();
     let fixture = Fixture::run(&services, &output, "15s");
     let total = |attributes: &[&str], value, time| {
         sum(
@@ -121,7 +121,7 @@ fn passthrough_selects_held_metrics() {
         (false, "gauge{}=1@1 total{}=1@1", "level{}=1@1 part{}=+1@1"),
         (true, "total{}=1@1", "gauge{}=1@1 level{}=1@1 part{}=+1@1"),
     ] {
-        let passthrough = Passthrough {
+        let passthrough = PassthroughBlock {
             gauge,
             summary: false,
         };
@@ -135,7 +135,7 @@ fn passthrough_selects_held_metrics() {
 #[tokio::test]
 async fn last_point_before_a_counter_reset_is_forwarded() {
     let folder = tempfile::tempdir().unwrap();
-    let output = Arc::<Output>::default();
+    let output = Arc::<RecordingOutput>::default();
     let fixture = Fixture::run(&services(&folder), &output, "1h");
     for (start, value, time) in [(1, 100, 2), (1, 200, 3), (4, 1, 5), (4, 2, 6)] {
         let mut point = point(&[], value, time);

@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClientArguments, TlsConfig},
-    kubernetes::{Access, watch::Selector},
+    kubernetes::{ApiServerConfig, watch::WatchSelector},
 };
 use engine::{
     graph::ComponentError,
@@ -15,10 +15,10 @@ use regex::Regex;
 use syntax::stdlib::{Environment, System};
 
 use super::{
-    association::{Associations, Source},
+    association::{AssociationSource, PodAssociations},
     cluster::WatchScope,
-    metadata::Metadata,
-    object::Kind,
+    metadata::MetadataAttribute,
+    object::ObjectKind,
 };
 
 /// Maximum number of sources per association. Matches Alloy.
@@ -50,9 +50,9 @@ impl AuthType {
     ///
     /// # Errors
     /// Fails if the required environment variables are not set.
-    pub(super) fn access(self) -> Result<Access, ComponentError> {
+    pub(super) fn access(self) -> Result<ApiServerConfig, ComponentError> {
         if self == Self::KubeConfig {
-            return Ok(Access::File(kubeconfig()?));
+            return Ok(ApiServerConfig::File(kubeconfig()?));
         }
         let part = |name: &str| {
             let value = System.variable(name).filter(|value| !value.is_empty());
@@ -65,7 +65,7 @@ impl AuthType {
         };
         let (host, port) = (part(HOST)?, part(PORT)?);
         if self != Self::None {
-            return Ok(Access::Pod);
+            return Ok(ApiServerConfig::Pod);
         }
         let host = match host.parse::<Ipv6Addr>() {
             Ok(host) => format!("[{host}]"),
@@ -78,7 +78,7 @@ impl AuthType {
             }),
             ..HttpClientArguments::default()
         };
-        Ok(Access::server(
+        Ok(ApiServerConfig::server(
             &format!("https://{host}:{port}"),
             &arguments,
         )?)
@@ -99,19 +99,19 @@ fn kubeconfig() -> Result<String, String> {
 /// Selects the metadata to add to resources.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(warnings = Self::warnings)]
-pub(super) struct Extract {
+pub(super) struct ExtractBlock {
     /// Names of the `k8s.*`, `container.*` and `service.*` attributes to add.
     #[attr(default = [
         "container.image.name", "container.image.tag", "k8s.deployment.name", "k8s.namespace.name",
         "k8s.node.name", "k8s.pod.name", "k8s.pod.start_time", "k8s.pod.uid",
     ])]
-    pub(super) metadata: Vec<Metadata>,
+    pub(super) metadata: Vec<MetadataAttribute>,
     /// Extracts annotations as attributes.
     #[block(name = "annotation")]
-    pub(super) annotations: Vec<Field>,
+    pub(super) annotations: Vec<FieldExtractBlock>,
     /// Extracts labels as attributes.
     #[block(name = "label")]
-    pub(super) labels: Vec<Field>,
+    pub(super) labels: Vec<FieldExtractBlock>,
     /// Whether to turn each pod annotation `resource.opentelemetry.io/NAME` into the attribute
     /// `NAME`.
     #[attr(default = false)]
@@ -122,11 +122,13 @@ pub(super) struct Extract {
     pub(super) deployment_name_from_replicaset: bool,
 }
 
-impl Extract {
+impl ExtractBlock {
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
         let why = "contains container.image.tags, which is ignored as in Alloy; use \
              container.image.tag";
-        let has_tags = self.metadata.contains(&Metadata::ContainerImageTags);
+        let has_tags = self
+            .metadata
+            .contains(&MetadataAttribute::ContainerImageTags);
         has_tags.then_some(("metadata", why))
     }
 }
@@ -134,11 +136,11 @@ impl Extract {
 /// Extracts labels or annotations as attributes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
-pub(super) struct Field {
+pub(super) struct FieldExtractBlock {
     /// Object to extract from: `pod`, `namespace`, `node`, `deployment`, `replicaset`,
     /// `statefulset`, `daemonset` or `job`.
-    #[attr(default = Kind::Pod)]
-    pub(super) from: Kind,
+    #[attr(default = ObjectKind::Pod)]
+    pub(super) from: ObjectKind,
     /// Key of the label or annotation.
     #[attr(default)]
     pub(super) key: String,
@@ -151,11 +153,11 @@ pub(super) struct Field {
     pub(super) tag_name: String,
 }
 
-impl Field {
+impl FieldExtractBlock {
     /// The rule that `otel_annotations` enables.
     pub(super) fn otel() -> Self {
         Self {
-            from: Kind::Pod,
+            from: ObjectKind::Pod,
             key: String::new(),
             key_regex: r"resource\.opentelemetry\.io/(.+)".to_owned(),
             tag_name: "$1".to_owned(),
@@ -205,7 +207,7 @@ impl Field {
 
 /// Restricts which pods are watched.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Filter {
+pub(super) struct FilterBlock {
     /// Watches only pods on this node.
     #[attr(default)]
     node: String,
@@ -223,7 +225,7 @@ pub(super) struct Filter {
     labelled: Vec<LabelFilter>,
 }
 
-impl Filter {
+impl FilterBlock {
     /// Returns the scope of the watches.
     ///
     /// # Errors
@@ -245,7 +247,7 @@ impl Filter {
             auth_type,
             namespace: self.namespace.clone(),
             node,
-            selector: Selector {
+            selector: WatchSelector {
                 label: labels.collect::<Vec<_>>().join(","),
                 field: fields.collect::<Vec<_>>().join(","),
             },
@@ -346,7 +348,7 @@ pub(super) struct PodAssociation {
 pub(super) struct SourceBlock {
     /// Source of the value: `connection` for the client's IP address, or `resource_attribute`.
     #[attr]
-    from: Origin,
+    from: AssociationOrigin,
     /// Resource attribute to match: `k8s.pod.ip`, `k8s.pod.uid`, `k8s.pod.name`,
     /// `k8s.namespace.name`, `k8s.container.name`, `container.id`, `host.name` or an extracted
     /// attribute.
@@ -356,7 +358,7 @@ pub(super) struct SourceBlock {
 
 /// The source of a value that identifies a pod.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum AssociationOrigin {
     #[keyword("connection")]
     Connection,
     #[keyword("resource_attribute")]
@@ -375,16 +377,16 @@ impl PodAssociation {
     }
 
     /// Compiles all association blocks.
-    pub(super) fn all(blocks: &[Self]) -> Associations {
+    pub(super) fn all(blocks: &[Self]) -> PodAssociations {
         let sources = |block: &Self| block.sources.iter().map(SourceBlock::source).collect();
-        Associations(blocks.iter().map(sources).collect())
+        PodAssociations(blocks.iter().map(sources).collect())
     }
 }
 
 impl SourceBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         match (self.from, self.name.as_str()) {
-            (Origin::ResourceAttribute, "") => Err(ArgumentError::new(
+            (AssociationOrigin::ResourceAttribute, "") => Err(ArgumentError::new(
                 "name",
                 "is required when from is \"resource_attribute\"",
             )),
@@ -392,17 +394,17 @@ impl SourceBlock {
         }
     }
 
-    fn source(&self) -> Source {
+    fn source(&self) -> AssociationSource {
         match self.from {
-            Origin::Connection => Source::Connection,
-            Origin::ResourceAttribute => Source::Attribute(self.name.clone()),
+            AssociationOrigin::Connection => AssociationSource::Connection,
+            AssociationOrigin::ResourceAttribute => AssociationSource::Attribute(self.name.clone()),
         }
     }
 }
 
 /// Pods whose telemetry is not enriched.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Exclude {
+pub(super) struct ExcludeBlock {
     /// Excludes pods by name.
     #[block(name = "pod")]
     pods: Vec<ExcludedPod>,
@@ -429,7 +431,7 @@ impl ExcludedPod {
     }
 }
 
-impl Exclude {
+impl ExcludeBlock {
     /// Compiles the pod name expressions.
     ///
     /// # Errors

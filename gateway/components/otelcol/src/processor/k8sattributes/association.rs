@@ -4,21 +4,21 @@ use std::net::IpAddr;
 
 use protos::Resource;
 
-use super::object::Pod;
+use super::object::CachedPod;
 
 /// Attributes that hold a pod's IP address.
 const ADDRESSES: [&str; 2] = ["k8s.pod.ip", "host.name"];
 
 /// The source of a value that identifies a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum AssociationSource {
     /// The client's IP address.
     Connection,
     /// A resource attribute.
     Attribute(String),
 }
 
-impl Source {
+impl AssociationSource {
     fn is_address(&self) -> bool {
         match self {
             Self::Connection => true,
@@ -29,22 +29,21 @@ impl Source {
 
 /// The association rules. The first rule whose values are all present is used.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Associations(pub(super) Vec<Vec<Source>>);
+pub(super) struct PodAssociations(pub(super) Vec<Vec<AssociationSource>>);
 
 /// The pod identity of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Identity {
-    /// The lookup key, as [`Associations::of_pod`] computes it for the pod.
+pub(super) struct PodIdentity {
+    /// The lookup key, as [`PodAssociations::of_pod`] computes it for the pod.
     pub(super) key: Box<str>,
     /// The IP address, if the match used the client's address.
     pub(super) address: Option<String>,
 }
 
-impl Associations {
+impl PodAssociations {
     /// Whether any rule uses this attribute.
     pub(super) fn name(&self, attribute: &str) -> bool {
-        let is_it =
-            |source: &Source| matches!(source, Source::Attribute(name) if name == attribute);
+        let is_it = |source: &AssociationSource| matches!(source, AssociationSource::Attribute(name) if name == attribute);
         self.0.iter().flatten().any(is_it)
     }
 
@@ -53,7 +52,7 @@ impl Associations {
         &self,
         resource: Resource<'_>,
         client: Option<IpAddr>,
-    ) -> Option<Identity> {
+    ) -> Option<PodIdentity> {
         let text = |name: &str| {
             let value = resource.attribute(name)?.as_str()?;
             Some(value.to_owned()).filter(|value| !value.is_empty())
@@ -63,7 +62,7 @@ impl Associations {
             let host = || text("host.name").filter(|name| name.parse::<IpAddr>().is_ok());
             let address = text("k8s.pod.ip").or_else(|| text("ip")).or_else(client);
             let address = address.or_else(host)?;
-            return Some(Identity {
+            return Some(PodIdentity {
                 key: key(0, [&*address]),
                 address: Some(address),
             });
@@ -71,14 +70,14 @@ impl Associations {
         self.0.iter().enumerate().find_map(|(number, sources)| {
             let mut address = None;
             let values = sources.iter().map(|source| match source {
-                Source::Connection => {
+                AssociationSource::Connection => {
                     address = client();
                     address.clone()
                 }
-                Source::Attribute(name) => text(name),
+                AssociationSource::Attribute(name) => text(name),
             });
             let values: Vec<String> = values.collect::<Option<_>>()?;
-            Some(Identity {
+            Some(PodIdentity {
                 key: key(number, values.iter().map(String::as_str)),
                 address,
             })
@@ -88,10 +87,10 @@ impl Associations {
     /// Returns all lookup keys of a pod. `attribute` returns the extracted attributes.
     pub(super) fn of_pod(
         &self,
-        pod: &Pod,
+        pod: &CachedPod,
         attribute: impl Fn(&str) -> Option<String>,
     ) -> Vec<Box<str>> {
-        let only_address = [vec![Source::Connection]];
+        let only_address = [vec![AssociationSource::Connection]];
         let associations = match self.0.as_slice() {
             [] => &only_address[..],
             associations => associations,
@@ -99,7 +98,7 @@ impl Associations {
         let mut keys = Vec::new();
         for (number, sources) in associations.iter().enumerate() {
             // All pods on the host network share the node's address.
-            if pod.is_on_host_network && sources.iter().all(Source::is_address) {
+            if pod.is_on_host_network && sources.iter().all(AssociationSource::is_address) {
                 continue;
             }
             let mut found: Vec<Vec<String>> = vec![Vec::new()];
@@ -120,12 +119,16 @@ impl Associations {
 }
 
 /// Returns the values that a source can have for a pod.
-fn values(pod: &Pod, source: &Source, attribute: impl Fn(&str) -> Option<String>) -> Vec<String> {
+fn values(
+    pod: &CachedPod,
+    source: &AssociationSource,
+    attribute: impl Fn(&str) -> Option<String>,
+) -> Vec<String> {
     let object = &pod.object;
     let values: Vec<String> = match source {
         source if source.is_address() => pod.addresses.iter().map(ToString::to_string).collect(),
-        Source::Connection => Vec::new(),
-        Source::Attribute(name) => match name.as_str() {
+        AssociationSource::Connection => Vec::new(),
+        AssociationSource::Attribute(name) => match name.as_str() {
             "k8s.namespace.name" => vec![object.namespace.to_string()],
             "k8s.pod.name" => vec![object.name.to_string()],
             "k8s.pod.uid" => {

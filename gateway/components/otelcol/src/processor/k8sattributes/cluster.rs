@@ -10,9 +10,9 @@ use std::{
 };
 
 use common::kubernetes::{
-    Connection,
+    ApiServerConnection,
     pod_object::PodObject,
-    watch::{self, EventHandler, Selector, WatchStatus, Watched, is_refused},
+    watch::{self, EventHandler, WatchSelector, WatchStatus, WatchedResource, is_refused},
 };
 use engine::graph::ComponentError;
 use k8s_openapi::{
@@ -32,7 +32,7 @@ use tokio::task::JoinSet;
 
 use super::{
     arguments::AuthType,
-    object::{self, Kind, Object, RequiredFields},
+    object::{self, CachedObject, ObjectKind, RequiredFields},
     table::PodTable,
     view::{ObjectCache, SYSTEM},
 };
@@ -45,15 +45,15 @@ pub(super) struct WatchScope {
     pub(super) namespace: String,
     /// Empty means all nodes.
     pub(super) node: String,
-    pub(super) selector: Selector,
+    pub(super) selector: WatchSelector,
 }
 
 /// The active caches.
-static CLUSTERS: Mutex<Vec<Weak<Cluster>>> = Mutex::new(Vec::new());
+static CLUSTERS: Mutex<Vec<Weak<ClusterCache>>> = Mutex::new(Vec::new());
 
 /// A set of watches and their cache. The watches stop when the last user drops it.
 #[derive(Debug)]
-pub(super) struct Cluster {
+pub(super) struct ClusterCache {
     watch_scope: WatchScope,
     view: Arc<ObjectCache>,
     work: Mutex<WatchTasks>,
@@ -65,7 +65,7 @@ struct WatchTasks {
     tasks: JoinSet<()>,
 }
 
-impl Cluster {
+impl ClusterCache {
     /// Returns the existing cache for this scope, or creates one.
     pub(super) fn shared(watch_scope: &WatchScope) -> Arc<Self> {
         let mut clusters = CLUSTERS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -98,7 +98,7 @@ impl Cluster {
         wanted: &RequiredFields,
     ) -> Result<(), ComponentError> {
         if self.work().wanted.clone().merge(wanted) {
-            let connection = Connection::to(&self.watch_scope.auth_type.access()?).await?;
+            let connection = ApiServerConnection::to(&self.watch_scope.auth_type.access()?).await?;
             let mut work = self.work();
             // Another component may have done this in the meantime.
             if work.wanted.merge(wanted) {
@@ -110,12 +110,16 @@ impl Cluster {
     }
 
     /// Starts a watch for each required kind.
-    fn watch(&self, connection: &Arc<Connection>, wanted: &Arc<RequiredFields>) -> JoinSet<()> {
+    fn watch(
+        &self,
+        connection: &Arc<ApiServerConnection>,
+        wanted: &Arc<RequiredFields>,
+    ) -> JoinSet<()> {
         let (view, watch_scope) = (&self.view, &self.watch_scope);
         let (board, mut tasks) = (Arc::<WatchStatus>::default(), JoinSet::new());
         view.expect(wanted.kinds.keys().copied());
-        let mut watches = Watches {
-            watches: watch::Watches {
+        let mut watches = WatchSpawner {
+            watches: watch::WatchFactory {
                 connection,
                 board: &board,
                 tasks: &mut tasks,
@@ -124,21 +128,23 @@ impl Cluster {
             wanted,
             namespace: Some(&*watch_scope.namespace).filter(|name| !name.is_empty()),
         };
-        let all = Selector::default();
+        let all = WatchSelector::default();
         for (kind, keys) in &wanted.kinds {
             match kind {
-                Kind::Pod => watches.within::<PodObject>(*kind, &watch_scope.selector, put_pod),
+                ObjectKind::Pod => {
+                    watches.within::<PodObject>(*kind, &watch_scope.selector, put_pod)
+                }
                 // The UID of `kube-system` serves as the cluster's UID.
-                Kind::Namespace if keys.are_empty() => {
+                ObjectKind::Namespace if keys.are_empty() => {
                     watches.everywhere::<Namespace>(*kind, &named(SYSTEM));
                 }
-                Kind::Namespace => watches.everywhere::<Namespace>(*kind, &all),
-                Kind::Node => watches.everywhere::<Node>(*kind, &named(&watch_scope.node)),
-                Kind::Deployment => watches.owners::<Deployment>(*kind),
-                Kind::ReplicaSet => watches.owners::<ReplicaSet>(*kind),
-                Kind::StatefulSet => watches.owners::<StatefulSet>(*kind),
-                Kind::DaemonSet => watches.owners::<DaemonSet>(*kind),
-                Kind::Job => watches.owners::<Job>(*kind),
+                ObjectKind::Namespace => watches.everywhere::<Namespace>(*kind, &all),
+                ObjectKind::Node => watches.everywhere::<Node>(*kind, &named(&watch_scope.node)),
+                ObjectKind::Deployment => watches.owners::<Deployment>(*kind),
+                ObjectKind::ReplicaSet => watches.owners::<ReplicaSet>(*kind),
+                ObjectKind::StatefulSet => watches.owners::<StatefulSet>(*kind),
+                ObjectKind::DaemonSet => watches.owners::<DaemonSet>(*kind),
+                ObjectKind::Job => watches.owners::<Job>(*kind),
             }
         }
         let view = view.clone();
@@ -157,20 +163,20 @@ impl Cluster {
 }
 
 /// Selects the object with this name, or all objects if it is empty.
-fn named(name: &str) -> Selector {
+fn named(name: &str) -> WatchSelector {
     let field = match name {
         "" => String::new(),
         name => format!("metadata.name={name}"),
     };
-    Selector {
+    WatchSelector {
         field,
-        ..Selector::default()
+        ..WatchSelector::default()
     }
 }
 
 /// Starts watches.
-struct Watches<'a> {
-    watches: watch::Watches<'a>,
+struct WatchSpawner<'a> {
+    watches: watch::WatchFactory<'a>,
     view: &'a Arc<ObjectCache>,
     wanted: &'a Arc<RequiredFields>,
     namespace: Option<&'a str>,
@@ -179,33 +185,33 @@ struct Watches<'a> {
 /// For objects other than pods, only the metadata is requested.
 type Metadata<K> = PartialObjectMeta<K>;
 
-impl Watches<'_> {
-    fn everywhere<K>(&mut self, kind: Kind, selector: &Selector)
+impl WatchSpawner<'_> {
+    fn everywhere<K>(&mut self, kind: ObjectKind, selector: &WatchSelector)
     where
-        Metadata<K>: Watched,
+        Metadata<K>: WatchedResource,
     {
         let reflector = self.reflector::<Metadata<K>>(kind, put_object);
         self.watches.subscribe_everywhere(selector, reflector);
     }
 
-    fn owners<K>(&mut self, kind: Kind)
+    fn owners<K>(&mut self, kind: ObjectKind)
     where
-        Metadata<K>: Watched + Resource<Scope = NamespaceResourceScope>,
+        Metadata<K>: WatchedResource + Resource<Scope = NamespaceResourceScope>,
     {
-        self.within::<Metadata<K>>(kind, &Selector::default(), put_object);
+        self.within::<Metadata<K>>(kind, &WatchSelector::default(), put_object);
     }
 
-    fn within<K>(&mut self, kind: Kind, selector: &Selector, put: Put<K>)
+    fn within<K>(&mut self, kind: ObjectKind, selector: &WatchSelector, put: Put<K>)
     where
-        K: Watched + Resource<Scope = NamespaceResourceScope>,
+        K: WatchedResource + Resource<Scope = NamespaceResourceScope>,
     {
         let reflector = self.reflector(kind, put);
         self.watches
             .subscribe_within(self.namespace, selector, reflector);
     }
 
-    fn reflector<K>(&self, kind: Kind, put: Put<K>) -> Reflector<K> {
-        Reflector {
+    fn reflector<K>(&self, kind: ObjectKind, put: Put<K>) -> CacheReflector<K> {
+        CacheReflector {
             view: self.view.clone(),
             wanted: self.wanted.clone(),
             kind,
@@ -216,33 +222,33 @@ impl Watches<'_> {
 }
 
 /// Stores the required fields of an object in the cache.
-type Put<K> = fn(&ObjectCache, Kind, &K, &RequiredFields);
+type Put<K> = fn(&ObjectCache, ObjectKind, &K, &RequiredFields);
 
-pub(super) fn put_pod(view: &ObjectCache, _: Kind, pod: &PodObject, wanted: &RequiredFields) {
-    view.put_pod(object::Pod::new(pod, wanted));
+pub(super) fn put_pod(view: &ObjectCache, _: ObjectKind, pod: &PodObject, wanted: &RequiredFields) {
+    view.put_pod(object::CachedPod::new(pod, wanted));
 }
 
 pub(super) fn put_object<K: Resource>(
     view: &ObjectCache,
-    kind: Kind,
+    kind: ObjectKind,
     object: &K,
     wanted: &RequiredFields,
 ) {
-    view.put(kind, Object::new(kind, object.meta(), wanted));
+    view.put(kind, CachedObject::new(kind, object.meta(), wanted));
 }
 
 /// Mirrors the objects of one kind into the cache.
-struct Reflector<K> {
+struct CacheReflector<K> {
     view: Arc<ObjectCache>,
     wanted: Arc<RequiredFields>,
-    kind: Kind,
+    kind: ObjectKind,
     put: Put<K>,
     /// The UIDs seen during the current list.
     listed: HashSet<String>,
 }
 
-impl<K: Watched> EventHandler<K> for Reflector<K> {
-    fn take(&mut self, event: Event<K>) {
+impl<K: WatchedResource> EventHandler<K> for CacheReflector<K> {
+    fn handle_event(&mut self, event: Event<K>) {
         let uid = |object: &K| object.uid().unwrap_or_default();
         match event {
             Event::Init => self.listed.clear(),

@@ -13,21 +13,21 @@ use protos::{AttributeValue, Resource, Signal, edit::edit, resources};
 use super::{
     Arguments,
     arguments::PodAssociation,
-    association::{Associations, Identity},
-    metadata::Metadata,
+    association::{PodAssociations, PodIdentity},
+    metadata::MetadataAttribute,
     metadata_wait::MetadataWait,
-    object::{Container, Kind, Object, Pod, RequiredFields},
-    rules::{Attribute, Rules},
-    table::{Entry, PodTable},
+    object::{CachedContainer, CachedObject, CachedPod, ObjectKind, RequiredFields},
+    rules::{Attribute, ExtractionRules},
+    table::{PodEntry, PodTable},
     view::ObjectCache,
 };
 
 /// Looks up pods and applies the extraction rules.
-pub(super) struct Enricher {
+pub(super) struct PodEnricher {
     /// Whether only the IP address is added.
     is_passthrough: bool,
-    associations: Associations,
-    rules: Arc<Rules>,
+    associations: PodAssociations,
+    rules: Arc<ExtractionRules>,
     table: Arc<PodTable>,
     metadata_wait: MetadataWait,
     /// Unset until the watches have started.
@@ -38,18 +38,18 @@ pub(super) struct Enricher {
 
 /// The attributes to add to a resource if they are missing, in this order.
 #[derive(Default)]
-struct Enrichment {
+struct PodEnrichment {
     address: Option<Attribute>,
-    pod: Option<Arc<Entry>>,
+    pod: Option<Arc<PodEntry>>,
     more: Vec<Attribute>,
 }
 
-impl Enricher {
+impl PodEnricher {
     /// # Errors
     /// Fails if a regular expression is invalid.
     pub(super) fn new(arguments: &Arguments, misses: Counter) -> Result<Self, PatternError> {
         let associations = PodAssociation::all(&arguments.pod_associations);
-        let rules = Arc::new(Rules::new(&arguments.extract)?);
+        let rules = Arc::new(ExtractionRules::new(&arguments.extract)?);
         let excluded = arguments.exclude.patterns()?;
         let grace = arguments.pod_delete_grace_period;
         Ok(Self {
@@ -107,7 +107,7 @@ impl Enricher {
             self.metadata_wait.wait(&self.table, keys, client).await;
         }
         let found = resources(body).zip(identities);
-        let found: Vec<Enrichment> = found
+        let found: Vec<PodEnrichment> = found
             .map(|(resource, identity)| self.find(resource, identity))
             .collect();
         let mut next = found.iter();
@@ -128,12 +128,12 @@ impl Enricher {
         })
     }
 
-    fn find(&self, resource: Resource<'_>, identity: Option<Identity>) -> Enrichment {
-        let mut found = Enrichment::default();
-        if (self.is_passthrough || self.rules.has(Metadata::PodIp))
+    fn find(&self, resource: Resource<'_>, identity: Option<PodIdentity>) -> PodEnrichment {
+        let mut found = PodEnrichment::default();
+        if (self.is_passthrough || self.rules.has(MetadataAttribute::PodIp))
             && let Some(address) = identity.as_ref().and_then(|found| found.address.as_deref())
         {
-            found.address = Some((Metadata::PodIp.as_str().into(), address.into()));
+            found.address = Some((MetadataAttribute::PodIp.as_str().into(), address.into()));
         }
         if self.is_passthrough {
             return found;
@@ -160,48 +160,58 @@ impl Enricher {
             }
         }
         // A resource without a pod may still name its namespace, node or owner.
-        let parent = |kind: Kind| -> Option<Arc<Object>> {
+        let parent = |kind: ObjectKind| -> Option<Arc<CachedObject>> {
             let known = pod.as_ref().and_then(|entry| view.parent(kind, &entry.pod));
             known.or_else(|| match kind {
-                Kind::Pod => None,
-                Kind::Namespace | Kind::Node => {
+                ObjectKind::Pod => None,
+                ObjectKind::Namespace | ObjectKind::Node => {
                     let name = text(&format!("k8s.{}.name", kind.as_str()))?;
                     view.object(kind, &join("", name))
                 }
                 _ => view.object(kind, text(&format!("k8s.{}.uid", kind.as_str()))?),
             })
         };
-        if rules.has(Metadata::ServiceNamespace)
+        if rules.has(MetadataAttribute::ServiceNamespace)
             && let Some(namespace) = text("k8s.namespace.name")
         {
-            more.push((Metadata::ServiceNamespace.as_str().into(), namespace.into()));
+            more.push((
+                MetadataAttribute::ServiceNamespace.as_str().into(),
+                namespace.into(),
+            ));
         }
         for kind in &rules.marked {
             if let Some(object) = parent(*kind) {
                 more.extend(rules.of_marks(*kind, &object));
             }
         }
-        if rules.has(Metadata::NodeUid)
-            && let Some(node) = parent(Kind::Node)
+        if rules.has(MetadataAttribute::NodeUid)
+            && let Some(node) = parent(ObjectKind::Node)
         {
-            more.push((Metadata::NodeUid.as_str().into(), (&*node.uid).into()));
+            more.push((
+                MetadataAttribute::NodeUid.as_str().into(),
+                (&*node.uid).into(),
+            ));
         }
         found.more = more;
         found
     }
 }
 
-impl Enrichment {
-    fn all<'f>(&'f self, rules: &Rules) -> impl Iterator<Item = &'f Attribute> {
+impl PodEnrichment {
+    fn all<'f>(&'f self, rules: &ExtractionRules) -> impl Iterator<Item = &'f Attribute> {
         let pod = self.pod.iter().flat_map(|pod| pod.attributes(rules));
         self.address.iter().chain(pod).chain(&self.more)
     }
 }
 
 /// Finds a pod's container by name or ID. Without either, returns the only container.
-fn container<'p>(pod: &'p Pod, name: Option<&str>, id: Option<&str>) -> Option<&'p Container> {
+fn container<'p>(
+    pod: &'p CachedPod,
+    name: Option<&str>,
+    id: Option<&str>,
+) -> Option<&'p CachedContainer> {
     let mut containers = pod.containers.iter();
-    let has_run = |container: &&Container| container.run.is_some();
+    let has_run = |container: &&CachedContainer| container.run.is_some();
     match (name, id) {
         (Some(name), _) => containers.find(|container| *container.name == *name),
         (None, Some(id)) => containers.find(|container| {

@@ -2,7 +2,7 @@
 
 /// An image reference from a pod spec or container status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Image<'a> {
+pub(super) struct ImageReference<'a> {
     /// Includes the registry.
     pub(super) repository: &'a str,
     pub(super) tag: Option<&'a str>,
@@ -10,7 +10,7 @@ pub(super) struct Image<'a> {
     pub(super) digest: Option<&'a str>,
 }
 
-impl<'a> Image<'a> {
+impl<'a> ImageReference<'a> {
     /// Returns `None` if the reference is invalid.
     pub(super) fn parse(text: &'a str) -> Option<Self> {
         let (name, digest) = match text.split_once('@') {
@@ -84,7 +84,7 @@ mod tests {
                 Some(with_digest("1.0")),
             ),
         ] {
-            let image = Image::parse(&text).unwrap();
+            let image = ImageReference::parse(&text).unwrap();
             assert_eq!((image.repository, image.tag), (repository, tag), "{text}");
             assert_eq!(image.version(), version, "{text}");
         }
@@ -96,9 +96,9 @@ mod tests {
             "a@",
             "docker-pullable://a@sha256:1",
         ] {
-            assert_eq!(Image::parse(text), None, "{text}");
+            assert_eq!(ImageReference::parse(text), None, "{text}");
         }
         // Runtimes report locally built images by ID.
-        assert!(Image::parse(digest).is_some_and(|image| image.digest.is_none()));
+        assert!(ImageReference::parse(digest).is_some_and(|image| image.digest.is_none()));
     }
 }

@@ -2,7 +2,7 @@
 
 /// An attribute of a pod or of its containers, owners, node or cluster.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Metadata {
+pub(super) enum MetadataAttribute {
     #[keyword("container.id")]
     ContainerId,
     #[keyword("container.image.name")]

@@ -22,7 +22,7 @@ const TEMPLATE_HASH: &str = "pod-template-hash";
 
 /// A Kubernetes object kind.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum ObjectKind {
     /// Pods.
     #[keyword("pod", "")]
     Pod,
@@ -51,12 +51,12 @@ pub(super) enum Kind {
 
 /// A set of label or annotation keys.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Keys {
+pub(super) struct KeyFilter {
     names: BTreeSet<String>,
     patterns: Vec<Regex>,
 }
 
-impl Keys {
+impl KeyFilter {
     pub(super) fn add_name(&mut self, name: &str) {
         self.names.insert(name.to_owned());
     }
@@ -92,8 +92,8 @@ impl Keys {
 /// The label and annotation keys to cache.
 #[derive(Clone, Debug, Default)]
 pub(super) struct MetadataKeys {
-    pub(super) labels: Keys,
-    pub(super) annotations: Keys,
+    pub(super) labels: KeyFilter,
+    pub(super) annotations: KeyFilter,
 }
 
 impl MetadataKeys {
@@ -110,7 +110,7 @@ impl MetadataKeys {
 #[derive(Clone, Debug, Default)]
 pub(super) struct RequiredFields {
     /// The kinds to watch.
-    pub(super) kinds: BTreeMap<Kind, MetadataKeys>,
+    pub(super) kinds: BTreeMap<ObjectKind, MetadataKeys>,
     /// Whether to cache each pod's containers.
     pub(super) containers: bool,
 }
@@ -159,7 +159,7 @@ pub(super) struct OwnerRef {
 
 /// The metadata common to all kinds.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Object {
+pub(super) struct CachedObject {
     pub(super) namespace: Box<str>,
     pub(super) name: Box<str>,
     pub(super) uid: Box<str>,
@@ -168,8 +168,8 @@ pub(super) struct Object {
     pub(super) annotations: KeyValues,
 }
 
-impl Object {
-    pub(super) fn new(kind: Kind, metadata: &ObjectMeta, wanted: &RequiredFields) -> Self {
+impl CachedObject {
+    pub(super) fn new(kind: ObjectKind, metadata: &ObjectMeta, wanted: &RequiredFields) -> Self {
         let owners = metadata.owner_references.iter().flatten();
         let owners = owners.map(|owner| OwnerRef {
             kind: owner.kind.as_str().into(),
@@ -198,7 +198,7 @@ impl Object {
 
 /// A container of a pod.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Container {
+pub(super) struct CachedContainer {
     pub(super) name: Box<str>,
     /// The image in the pod spec.
     pub(super) image: Box<str>,
@@ -218,8 +218,8 @@ pub(super) struct ContainerInstance {
 
 /// A cached pod.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Pod {
-    pub(super) object: Object,
+pub(super) struct CachedPod {
+    pub(super) object: CachedObject,
     pub(super) static_uid: Option<Box<str>>,
     /// One address per IP family, primary first.
     pub(super) addresses: Box<[Box<str>]>,
@@ -232,10 +232,10 @@ pub(super) struct Pod {
     pub(super) deployment: Option<Box<str>>,
     /// Whether the pod has the ignore annotation.
     pub(super) is_ignored: bool,
-    pub(super) containers: Box<[Container]>,
+    pub(super) containers: Box<[CachedContainer]>,
 }
 
-impl Pod {
+impl CachedPod {
     pub(super) fn new(pod: &PodObject, wanted: &RequiredFields) -> Self {
         let metadata = &pod.metadata;
         let mark = |marks: &Option<BTreeMap<String, String>>, key: &str| {
@@ -243,7 +243,7 @@ impl Pod {
             Some(value.as_str().into())
         };
         let (spec, status) = (pod.spec.as_ref(), pod.status.as_ref());
-        let object = Object::new(Kind::Pod, metadata, wanted);
+        let object = CachedObject::new(ObjectKind::Pod, metadata, wanted);
         let hash: Option<Box<str>> = mark(&metadata.labels, TEMPLATE_HASH);
         let ignore: Option<Box<str>> = mark(&metadata.annotations, IGNORE);
         Self {
@@ -280,7 +280,7 @@ fn addresses(status: &PodStatus) -> Box<[Box<str>]> {
 
 /// Strips the template hash from a ReplicaSet name. Pods of Deployments have the hash as a label.
 /// For other controllers, any suffix that looks like a hash is stripped.
-fn deployment<'a>(pod: &'a Object, hash: Option<&str>) -> Option<&'a str> {
+fn deployment<'a>(pod: &'a CachedObject, hash: Option<&str>) -> Option<&'a str> {
     let set = pod
         .owners
         .iter()
@@ -291,7 +291,7 @@ fn deployment<'a>(pod: &'a Object, hash: Option<&str>) -> Option<&'a str> {
     (hash == Some(end) || looks_like_a_hash).then_some(name)
 }
 
-fn containers(pod: &PodObject) -> Box<[Container]> {
+fn containers(pod: &PodObject) -> Box<[CachedContainer]> {
     let spec = pod.spec.iter();
     let specs = spec.flat_map(|spec| {
         spec.containers
@@ -299,8 +299,8 @@ fn containers(pod: &PodObject) -> Box<[Container]> {
             .chain(&spec.init_containers)
             .flatten()
     });
-    let mut containers: Vec<Container> = specs
-        .map(|spec| Container {
+    let mut containers: Vec<CachedContainer> = specs
+        .map(|spec| CachedContainer {
             name: spec.name.as_str().into(),
             image: text(&spec.image).into(),
             run: None,

@@ -8,10 +8,12 @@ use protos::edit::Encoded;
 use regex::Regex;
 
 use super::{
-    arguments::{Extract, Field},
-    image::Image,
-    metadata::Metadata,
-    object::{Container, KeyValues, Keys, Kind, Object, Pod, RequiredFields},
+    arguments::{ExtractBlock, FieldExtractBlock},
+    image::ImageReference,
+    metadata::MetadataAttribute,
+    object::{
+        CachedContainer, CachedObject, CachedPod, KeyFilter, KeyValues, ObjectKind, RequiredFields,
+    },
     view::{ObjectCache, SYSTEM},
 };
 
@@ -20,9 +22,9 @@ pub(super) type Attribute = (Cow<'static, str>, Encoded<'static>);
 
 /// Attributes being collected. For duplicate names, the last value wins.
 #[derive(Default)]
-pub(super) struct AttributeTexts(Vec<(Cow<'static, str>, String)>);
+pub(super) struct AttributeValues(Vec<(Cow<'static, str>, String)>);
 
-impl AttributeTexts {
+impl AttributeValues {
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         let mut all = self.0.iter();
         all.find_map(|(found, value)| (found == name).then_some(&**value))
@@ -44,43 +46,48 @@ impl AttributeTexts {
 
 /// Maps labels or annotations to attributes.
 #[derive(Debug)]
-struct Rule {
-    kind: Kind,
-    key: Key,
+struct ExtractionRule {
+    kind: ObjectKind,
+    key: KeyMatcher,
     /// The attribute name. By default, it is derived from the object's kind and the key.
     name: Option<String>,
 }
 
 #[derive(Debug)]
-enum Key {
+enum KeyMatcher {
     Name(String),
     Pattern(Regex),
 }
 
 /// The compiled `extract` block.
 #[derive(Debug)]
-pub(super) struct Rules {
-    metadata: Vec<Metadata>,
+pub(super) struct ExtractionRules {
+    metadata: Vec<MetadataAttribute>,
     /// Whether Deployments are found through the ReplicaSet's owner.
     asks_replica_sets: bool,
-    labels: Vec<Rule>,
-    annotations: Vec<Rule>,
+    labels: Vec<ExtractionRule>,
+    annotations: Vec<ExtractionRule>,
     /// The kinds other than pods whose labels or annotations are extracted.
-    pub(super) marked: Vec<Kind>,
+    pub(super) marked: Vec<ObjectKind>,
 }
 
-impl Rules {
+impl ExtractionRules {
     /// # Errors
     /// Fails if a regular expression is invalid.
-    pub(super) fn new(extract: &Extract) -> Result<Self, PatternError> {
-        let rules = |fields: &[Field]| fields.iter().map(Rule::new).collect::<Result<Vec<_>, _>>();
+    pub(super) fn new(extract: &ExtractBlock) -> Result<Self, PatternError> {
+        let rules = |fields: &[FieldExtractBlock]| {
+            fields
+                .iter()
+                .map(ExtractionRule::new)
+                .collect::<Result<Vec<_>, _>>()
+        };
         let mut annotations = rules(&extract.annotations)?;
         if extract.otel_annotations {
-            annotations.push(Rule::new(&Field::otel())?);
+            annotations.push(ExtractionRule::new(&FieldExtractBlock::otel())?);
         }
         let labels = rules(&extract.labels)?;
         let kinds = labels.iter().chain(&annotations).map(|rule| rule.kind);
-        let kinds = kinds.filter(|kind| *kind != Kind::Pod);
+        let kinds = kinds.filter(|kind| *kind != ObjectKind::Pod);
         Ok(Self {
             metadata: extract.metadata.clone(),
             asks_replica_sets: !extract.deployment_name_from_replicaset,
@@ -90,13 +97,13 @@ impl Rules {
         })
     }
 
-    pub(super) fn has(&self, metadata: Metadata) -> bool {
+    pub(super) fn has(&self, metadata: MetadataAttribute) -> bool {
         self.metadata.contains(&metadata)
     }
 
     /// The kinds and fields that the rules need.
     pub(super) fn wanted(&self) -> RequiredFields {
-        use Metadata as M;
+        use MetadataAttribute as M;
         let mut wanted = RequiredFields::default();
         for rule in &self.labels {
             let keys = wanted.kinds.entry(rule.kind).or_default();
@@ -106,7 +113,7 @@ impl Rules {
             let keys = wanted.kinds.entry(rule.kind).or_default();
             rule.key.add_to(&mut keys.annotations);
         }
-        let pods = wanted.kinds.entry(Kind::Pod).or_default();
+        let pods = wanted.kinds.entry(ObjectKind::Pod).or_default();
         for (metadata, label) in SERVICE_LABELS {
             if self.has(metadata) {
                 pods.labels.add_name(label);
@@ -114,13 +121,13 @@ impl Rules {
         }
         let asks_replica_sets = self.has(M::DeploymentName) && self.asks_replica_sets;
         for (kind, is_wanted) in [
-            (Kind::Namespace, self.has(M::ClusterUid)),
-            (Kind::Node, self.has(M::NodeUid)),
+            (ObjectKind::Namespace, self.has(M::ClusterUid)),
+            (ObjectKind::Node, self.has(M::NodeUid)),
             (
-                Kind::ReplicaSet,
+                ObjectKind::ReplicaSet,
                 self.has(M::DeploymentUid) || asks_replica_sets,
             ),
-            (Kind::Job, self.has(M::CronJobUid)),
+            (ObjectKind::Job, self.has(M::CronJobUid)),
         ] {
             if is_wanted {
                 wanted.kinds.entry(kind).or_default();
@@ -140,10 +147,10 @@ impl Rules {
     }
 
     /// Returns the attributes that depend only on the pod.
-    pub(super) fn of_pod(&self, pod: &Pod) -> AttributeTexts {
-        use Metadata as M;
-        let mut found = AttributeTexts::default();
-        let mut add = |metadata: Metadata, value: &str| {
+    pub(super) fn of_pod(&self, pod: &CachedPod) -> AttributeValues {
+        use MetadataAttribute as M;
+        let mut found = AttributeValues::default();
+        let mut add = |metadata: MetadataAttribute, value: &str| {
             if self.has(metadata) {
                 found.set(metadata.as_str(), value);
             }
@@ -189,7 +196,13 @@ impl Rules {
             }
         }
         add(M::NodeName, &pod.node);
-        mark(&self.labels, Kind::Pod, "label", &object.labels, &mut found);
+        mark(
+            &self.labels,
+            ObjectKind::Pod,
+            "label",
+            &object.labels,
+            &mut found,
+        );
         for (metadata, label) in SERVICE_LABELS {
             if let Some(value) = object.labels.get(label).filter(|_| self.has(metadata)) {
                 found.set(metadata.as_str(), value);
@@ -197,7 +210,7 @@ impl Rules {
         }
         mark(
             &self.annotations,
-            Kind::Pod,
+            ObjectKind::Pod,
             "annotation",
             &object.annotations,
             &mut found,
@@ -206,16 +219,16 @@ impl Rules {
     }
 
     /// Returns the attributes that need the pod's owners.
-    pub(super) fn of_owners(&self, pod: &Pod, view: &ObjectCache) -> Vec<Attribute> {
-        use Metadata as M;
+    pub(super) fn of_owners(&self, pod: &CachedPod, view: &ObjectCache) -> Vec<Attribute> {
+        use MetadataAttribute as M;
         let mut found = Vec::new();
-        let mut add = |metadata: Metadata, text: &str| {
+        let mut add = |metadata: MetadataAttribute, text: &str| {
             if self.has(metadata) {
                 found.push((metadata.as_str().into(), text.into()));
             }
         };
         if (self.has(M::DeploymentUid) || self.asks_replica_sets)
-            && let Some(set) = view.parent(Kind::ReplicaSet, pod)
+            && let Some(set) = view.parent(ObjectKind::ReplicaSet, pod)
             && let Some(deployment) = set.controller("Deployment")
         {
             // Otherwise the name was already derived from the pod.
@@ -225,13 +238,13 @@ impl Rules {
             add(M::DeploymentUid, &deployment.uid);
         }
         if self.has(M::CronJobUid)
-            && let Some(job) = view.parent(Kind::Job, pod)
+            && let Some(job) = view.parent(ObjectKind::Job, pod)
             && let Some(cron_job) = job.controller("CronJob")
         {
             add(M::CronJobUid, &cron_job.uid);
         }
         if self.has(M::ClusterUid)
-            && let Some(system) = view.object(Kind::Namespace, &join("", SYSTEM))
+            && let Some(system) = view.object(ObjectKind::Namespace, &join("", SYSTEM))
         {
             add(M::ClusterUid, &system.uid);
         }
@@ -241,18 +254,18 @@ impl Rules {
     /// Returns a container's attributes. `restarts` identifies the instance, if known.
     pub(super) fn of_container(
         &self,
-        pod: &Pod,
-        container: &Container,
+        pod: &CachedPod,
+        container: &CachedContainer,
         restarts: Option<i64>,
     ) -> Vec<Attribute> {
-        use Metadata as M;
+        use MetadataAttribute as M;
         let mut found = Vec::new();
-        let mut add = |metadata: Metadata, value: Option<Encoded<'static>>| {
+        let mut add = |metadata: MetadataAttribute, value: Option<Encoded<'static>>| {
             if let Some(value) = value.filter(|_| self.has(metadata)) {
                 found.push((metadata.as_str().into(), value));
             }
         };
-        let (name, image) = (&*container.name, Image::parse(&container.image));
+        let (name, image) = (&*container.name, ImageReference::parse(&container.image));
         let (object, run) = (&pod.object, container.run.as_ref());
         add(M::ContainerName, run.map(|_| name.into()));
         add(
@@ -269,8 +282,9 @@ impl Rules {
         let id = run.filter(|run| !run.id.is_empty());
         add(M::ContainerId, id.map(|run| (&*run.id).into()));
         let image = run.map(|run| &*run.image);
-        let image =
-            image.filter(|image| Image::parse(image).is_some_and(|image| image.digest.is_some()));
+        let image = image.filter(|image| {
+            ImageReference::parse(image).is_some_and(|image| image.digest.is_some())
+        });
         add(
             M::ContainerImageRepoDigests,
             image.map(|image| Encoded::texts([image])),
@@ -279,8 +293,8 @@ impl Rules {
     }
 
     /// Returns the attributes from the labels and annotations of an object other than a pod.
-    pub(super) fn of_marks(&self, kind: Kind, object: &Object) -> Vec<Attribute> {
-        let mut found = AttributeTexts::default();
+    pub(super) fn of_marks(&self, kind: ObjectKind, object: &CachedObject) -> Vec<Attribute> {
+        let mut found = AttributeValues::default();
         mark(&self.labels, kind, "label", &object.labels, &mut found);
         mark(
             &self.annotations,
@@ -294,10 +308,13 @@ impl Rules {
 }
 
 /// Labels that determine the service attributes. The last one present wins.
-const SERVICE_LABELS: [(Metadata, &str); 3] = [
-    (Metadata::ServiceName, "app.kubernetes.io/name"),
-    (Metadata::ServiceName, "app.kubernetes.io/instance"),
-    (Metadata::ServiceVersion, "app.kubernetes.io/version"),
+const SERVICE_LABELS: [(MetadataAttribute, &str); 3] = [
+    (MetadataAttribute::ServiceName, "app.kubernetes.io/name"),
+    (MetadataAttribute::ServiceName, "app.kubernetes.io/instance"),
+    (
+        MetadataAttribute::ServiceVersion,
+        "app.kubernetes.io/version",
+    ),
 ];
 
 /// Strips the CronJob's timestamp from a Job name.
@@ -308,21 +325,27 @@ fn cron_job(job: &str) -> Option<&str> {
 }
 
 /// Adds the attributes from an object's labels or annotations.
-fn mark(rules: &[Rule], kind: Kind, what: &str, marks: &KeyValues, found: &mut AttributeTexts) {
+fn mark(
+    rules: &[ExtractionRule],
+    kind: ObjectKind,
+    what: &str,
+    marks: &KeyValues,
+    found: &mut AttributeValues,
+) {
     // The Collector still uses the legacy plural names for these kinds.
     let plural = match kind {
-        Kind::Pod | Kind::Namespace | Kind::Node => "s",
+        ObjectKind::Pod | ObjectKind::Namespace | ObjectKind::Node => "s",
         _ => "",
     };
     let own = |key: &str| format!("k8s.{}.{what}{plural}.{key}", kind.as_str());
     for rule in rules.iter().filter(|rule| rule.kind == kind) {
         match &rule.key {
-            Key::Name(key) => {
+            KeyMatcher::Name(key) => {
                 if let Some(value) = marks.get(key) {
                     found.set(rule.name.clone().unwrap_or_else(|| own(key)), value);
                 }
             }
-            Key::Pattern(pattern) => {
+            KeyMatcher::Pattern(pattern) => {
                 for (key, value) in marks.iter().filter(|(_, value)| !value.is_empty()) {
                     let Some(groups) = pattern.captures(key) else {
                         continue;
@@ -342,11 +365,11 @@ fn mark(rules: &[Rule], kind: Kind, what: &str, marks: &KeyValues, found: &mut A
     }
 }
 
-impl Rule {
-    fn new(field: &Field) -> Result<Self, PatternError> {
+impl ExtractionRule {
+    fn new(field: &FieldExtractBlock) -> Result<Self, PatternError> {
         let key = match field.pattern()? {
-            Some(pattern) => Key::Pattern(pattern),
-            None => Key::Name(field.key.clone()),
+            Some(pattern) => KeyMatcher::Pattern(pattern),
+            None => KeyMatcher::Name(field.key.clone()),
         };
         Ok(Self {
             kind: field.from,
@@ -356,8 +379,8 @@ impl Rule {
     }
 }
 
-impl Key {
-    fn add_to(&self, keys: &mut Keys) {
+impl KeyMatcher {
+    fn add_to(&self, keys: &mut KeyFilter) {
         match self {
             Self::Name(name) => keys.add_name(name),
             Self::Pattern(pattern) => keys.add_pattern(pattern),

@@ -11,30 +11,30 @@ use regex::Regex;
 use tokio::{sync::watch, time::Instant};
 
 use super::{
-    association::Associations,
-    object::Pod,
-    rules::{Attribute, Rules},
+    association::PodAssociations,
+    object::CachedPod,
+    rules::{Attribute, ExtractionRules},
 };
 
 /// A pod and its attributes.
 #[derive(Debug)]
-pub(super) struct Entry {
-    pub(super) pod: Arc<Pod>,
+pub(super) struct PodEntry {
+    pub(super) pod: Arc<CachedPod>,
     /// Whether the pod is excluded from enrichment.
     is_excluded: bool,
     /// Computed when the pod's first telemetry arrives.
     attributes: OnceLock<Vec<Attribute>>,
 }
 
-impl Entry {
+impl PodEntry {
     /// The attributes that depend only on the pod.
-    pub(super) fn attributes(&self, rules: &Rules) -> &[Attribute] {
+    pub(super) fn attributes(&self, rules: &ExtractionRules) -> &[Attribute] {
         let make = || rules.of_pod(&self.pod).encode();
         self.attributes.get_or_init(make)
     }
 
     /// Returns the string value of an extracted attribute.
-    pub(super) fn text(&self, rules: &Rules, name: &str) -> Option<&str> {
+    pub(super) fn text(&self, rules: &ExtractionRules, name: &str) -> Option<&str> {
         let mut all = self.attributes(rules).iter();
         all.find_map(|(found, value)| value.view().as_str().filter(|_| found == name))
     }
@@ -43,8 +43,8 @@ impl Entry {
 /// Maps association keys to pods.
 #[derive(Debug)]
 pub(super) struct PodTable {
-    associations: Associations,
-    rules: Arc<Rules>,
+    associations: PodAssociations,
+    rules: Arc<ExtractionRules>,
     /// Matches the names of excluded pods.
     excluded: Vec<Regex>,
     /// How long a deleted pod stays in the table.
@@ -56,9 +56,9 @@ pub(super) struct PodTable {
 
 #[derive(Debug, Default)]
 struct PodIndex {
-    pods: HashMap<Box<str>, Arc<Entry>>,
+    pods: HashMap<Box<str>, Arc<PodEntry>>,
     /// Obsolete entries, with the time at which they became obsolete.
-    leaving: VecDeque<(Instant, Box<str>, Arc<Entry>)>,
+    leaving: VecDeque<(Instant, Box<str>, Arc<PodEntry>)>,
 }
 
 impl PodIndex {
@@ -83,8 +83,8 @@ impl PodIndex {
 
 impl PodTable {
     pub(super) fn new(
-        associations: Associations,
-        rules: Arc<Rules>,
+        associations: PodAssociations,
+        rules: Arc<ExtractionRules>,
         excluded: Vec<Regex>,
         grace: Duration,
     ) -> Self {
@@ -99,7 +99,7 @@ impl PodTable {
     }
 
     /// Applies the creation, update or deletion of a pod.
-    pub(super) fn replace(&self, old: Option<&Arc<Pod>>, new: Option<&Arc<Pod>>) {
+    pub(super) fn replace(&self, old: Option<&Arc<CachedPod>>, new: Option<&Arc<CachedPod>>) {
         let keys = new.map(|pod| self.keys(pod)).unwrap_or_default();
         let mut known = self.write();
         if let Some(old) = old {
@@ -117,14 +117,14 @@ impl PodTable {
         if let Some(pod) = new {
             let name = &pod.object.name;
             let is_excluded = self.excluded.iter().any(|pattern| pattern.is_match(name));
-            let entry = Arc::new(Entry {
+            let entry = Arc::new(PodEntry {
                 pod: pod.clone(),
                 is_excluded: is_excluded || pod.is_ignored,
                 attributes: OnceLock::new(),
             });
             for key in keys {
                 // A completed pod keeps its address, which a newer pod may have reused.
-                let is_older = |known: &Arc<Entry>| pod.started < known.pod.started;
+                let is_older = |known: &Arc<PodEntry>| pod.started < known.pod.started;
                 if !known.pods.get(&key).is_some_and(is_older) {
                     known.pods.insert(key, entry.clone());
                 }
@@ -143,7 +143,7 @@ impl PodTable {
     }
 
     /// Looks up a pod. Returns `None` if it is unknown or excluded.
-    pub(super) fn get(&self, key: &str) -> Option<Arc<Entry>> {
+    pub(super) fn get(&self, key: &str) -> Option<Arc<PodEntry>> {
         let entry = self.read().pods.get(key).cloned()?;
         (!entry.is_excluded).then_some(entry)
     }
@@ -162,7 +162,7 @@ impl PodTable {
         self.changed.subscribe()
     }
 
-    fn keys(&self, pod: &Pod) -> Vec<Box<str>> {
+    fn keys(&self, pod: &CachedPod) -> Vec<Box<str>> {
         // Extract lazily, because few associations use extracted attributes.
         let extracted = LazyCell::new(|| self.rules.of_pod(pod));
         let attribute = |name: &str| extracted.get(name).map(str::to_owned);

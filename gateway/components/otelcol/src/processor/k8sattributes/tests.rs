@@ -25,14 +25,14 @@ use tokio::time::Instant;
 
 use super::{
     cluster::{put_object, put_pod},
-    object::Kind,
+    object::ObjectKind,
     view::ObjectCache,
     *,
 };
 
 /// An enricher and its object cache.
 struct Fixture {
-    enricher: Enricher,
+    enricher: PodEnricher,
     view: Arc<ObjectCache>,
 }
 
@@ -40,9 +40,9 @@ impl Fixture {
     fn new(arguments: &str) -> Self {
         let text = format!("{arguments}\noutput {{ }}");
         let arguments: Arguments = decode(&text).unwrap();
-        let enricher = Enricher::new(&arguments, Counter::default()).unwrap();
+        let enricher = PodEnricher::new(&arguments, Counter::default()).unwrap();
         let view: Arc<ObjectCache> = Arc::default();
-        view.settle(Kind::Pod, true);
+        view.settle(ObjectKind::Pod, true);
         view.follow(enricher.table());
         enricher.set_cache(&view);
         Self { enricher, view }
@@ -50,7 +50,7 @@ impl Fixture {
 
     fn put(&self, pod: &Value) {
         let pod: PodObject = serde_json::from_value(pod.clone()).unwrap();
-        put_pod(&self.view, Kind::Pod, &pod, &self.enricher.wanted());
+        put_pod(&self.view, ObjectKind::Pod, &pod, &self.enricher.wanted());
     }
 
     /// Enriches a resource and returns its attributes as sorted `name=value` pairs.
@@ -409,7 +409,7 @@ async fn extracts_owner_namespace_and_node_metadata() {
     macro_rules! put {
         ($kind:ident, $object:expr) => {
             let object: $kind = serde_json::from_value($object).unwrap();
-            put_object(&fixture.view, Kind::$kind, &object, &wanted);
+            put_object(&fixture.view, ObjectKind::$kind, &object, &wanted);
         };
     }
     put!(Namespace, object("kube-system", "", "k1", json!([])));
@@ -441,7 +441,7 @@ async fn extracts_owner_namespace_and_node_metadata() {
                     k8s.namespace.name=prod";
     assert_eq!(fixture.pass(&own, "").await, expected);
     // A deleted object is not found by name either.
-    fixture.view.remove(Kind::Deployment, "o1");
+    fixture.view.remove(ObjectKind::Deployment, "o1");
     assert!(!fixture.pass(&own, "").await.contains("annotation"));
 }
 
@@ -540,7 +540,7 @@ async fn deleted_pod_expires_and_its_address_is_reused() {
         with(pod, "/status/startTime", json!(started))
     };
     fixture.put(&pod("one", "2026-01-01T00:00:00Z"));
-    fixture.view.remove(Kind::Pod, "one");
+    fixture.view.remove(ObjectKind::Pod, "one");
     assert_eq!(name().await, "one");
     tokio::time::advance(Duration::from_secs(61)).await;
     fixture.enricher.table().evict_expired();
@@ -550,12 +550,12 @@ async fn deleted_pod_expires_and_its_address_is_reused() {
     fixture.put(&pod("three", "2026-01-03T00:00:00Z"));
     fixture.put(&pod("two", "2026-01-02T00:00:00Z"));
     assert_eq!(name().await, "three");
-    fixture.view.remove(Kind::Pod, "two");
+    fixture.view.remove(ObjectKind::Pod, "two");
     tokio::time::advance(Duration::from_secs(61)).await;
     fixture.enricher.table().evict_expired();
     assert_eq!(name().await, "three");
     // Deleted pods leave no entries behind.
-    fixture.view.retain(Kind::Pod, &Default::default());
+    fixture.view.retain(ObjectKind::Pod, &Default::default());
     tokio::time::advance(Duration::from_secs(61)).await;
     assert_eq!(fixture.enricher.table().evict_expired(), 0);
 }
@@ -622,9 +622,9 @@ fn watches_only_the_required_objects() {
     // Only extracted fields are cached, and only the required kinds are watched.
     let fixture = Fixture::new("extract {\nlabel {\nkey = \"team\"\n}\n}");
     let mut wanted = fixture.enricher.wanted();
-    assert_eq!(Vec::from_iter(wanted.kinds.keys()), [&Kind::Pod]);
+    assert_eq!(Vec::from_iter(wanted.kinds.keys()), [&ObjectKind::Pod]);
     let pod: PodObject = serde_json::from_value(shop()).unwrap();
-    let pod = object::Pod::new(&pod, &wanted);
+    let pod = object::CachedPod::new(&pod, &wanted);
     assert_eq!(Vec::from_iter(pod.object.labels.iter()), [("team", "a")]);
     assert_eq!(pod.object.annotations.iter().count(), 0);
     let more = Fixture::new("extract {\nmetadata = [\"k8s.deployment.uid\"]\n}")

@@ -9,7 +9,7 @@ use common::kubernetes::watch::join;
 use tokio::sync::watch;
 
 use super::{
-    object::{Kind, Object, Pod},
+    object::{CachedObject, CachedPod, ObjectKind},
     table::PodTable,
 };
 
@@ -18,9 +18,9 @@ pub(super) const SYSTEM: &str = "kube-system";
 
 /// The sync state of the cache.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Status {
+pub(super) struct SyncStatus {
     /// Kinds whose initial list has neither completed nor been forbidden.
-    pub(super) expected: BTreeSet<Kind>,
+    pub(super) expected: BTreeSet<ObjectKind>,
     /// Whether the pods have been listed.
     pub(super) has_pods: bool,
     /// The current watch error, if any.
@@ -31,22 +31,22 @@ pub(super) struct Status {
 #[derive(Debug, Default)]
 pub(super) struct ObjectCache {
     known: RwLock<CachedObjects>,
-    status: watch::Sender<Status>,
+    status: watch::Sender<SyncStatus>,
 }
 
 #[derive(Debug, Default)]
 struct CachedObjects {
     /// Keyed by UID.
-    pods: HashMap<Box<str>, Arc<Pod>>,
+    pods: HashMap<Box<str>, Arc<CachedPod>>,
     /// Keyed by UID, and also by name for kinds that are looked up by name.
-    objects: BTreeMap<Kind, HashMap<Box<str>, Arc<Object>>>,
+    objects: BTreeMap<ObjectKind, HashMap<Box<str>, Arc<CachedObject>>>,
     /// The tables that receive pod changes.
     tables: Vec<Weak<PodTable>>,
 }
 
 impl CachedObjects {
     /// Replaces or removes the pod with this UID, and updates all tables.
-    fn replace(&mut self, uid: &str, pod: Option<Arc<Pod>>) {
+    fn replace(&mut self, uid: &str, pod: Option<Arc<CachedPod>>) {
         let old = match &pod {
             Some(pod) => self.pods.insert(uid.into(), pod.clone()),
             None => self.pods.remove(uid),
@@ -60,14 +60,17 @@ impl CachedObjects {
 }
 
 /// Returns an object's name key, if its kind is looked up by name.
-fn alias(kind: Kind, object: &Object) -> Option<Box<str>> {
-    let has_alias = matches!(kind, Kind::Namespace | Kind::Node | Kind::Deployment);
+fn alias(kind: ObjectKind, object: &CachedObject) -> Option<Box<str>> {
+    let has_alias = matches!(
+        kind,
+        ObjectKind::Namespace | ObjectKind::Node | ObjectKind::Deployment
+    );
     has_alias.then(|| join(&object.namespace, &object.name).into())
 }
 
 impl ObjectCache {
     /// Subscribes to the sync state.
-    pub(super) fn status(&self) -> watch::Receiver<Status> {
+    pub(super) fn status(&self) -> watch::Receiver<SyncStatus> {
         self.status.subscribe()
     }
 
@@ -77,7 +80,7 @@ impl ObjectCache {
     }
 
     /// Marks these kinds as waiting for their initial list.
-    pub(super) fn expect(&self, kinds: impl Iterator<Item = Kind>) {
+    pub(super) fn expect(&self, kinds: impl Iterator<Item = ObjectKind>) {
         self.status.send_modify(|status| {
             status.expected = kinds.collect();
             status.problem = None;
@@ -85,9 +88,9 @@ impl ObjectCache {
     }
 
     /// Records that a kind's initial list has completed or is forbidden.
-    pub(super) fn settle(&self, kind: Kind, is_listed: bool) {
+    pub(super) fn settle(&self, kind: ObjectKind, is_listed: bool) {
         self.status.send_if_modified(|status| {
-            let has_more = kind == Kind::Pod && is_listed && !status.has_pods;
+            let has_more = kind == ObjectKind::Pod && is_listed && !status.has_pods;
             status.has_pods |= has_more;
             status.expected.remove(&kind) || has_more
         });
@@ -106,7 +109,7 @@ impl ObjectCache {
         known.tables.push(Arc::downgrade(table));
     }
 
-    pub(super) fn put_pod(&self, pod: Pod) {
+    pub(super) fn put_pod(&self, pod: CachedPod) {
         let mut known = self.write();
         // Most pod updates affect only fields that are not cached.
         let old = known.pods.get(&pod.object.uid);
@@ -116,7 +119,7 @@ impl ObjectCache {
         }
     }
 
-    pub(super) fn put(&self, kind: Kind, object: Object) {
+    pub(super) fn put(&self, kind: ObjectKind, object: CachedObject) {
         let object = Arc::new(object);
         let mut known = self.write();
         let objects = known.objects.entry(kind).or_default();
@@ -127,9 +130,9 @@ impl ObjectCache {
     }
 
     /// Removes an object by UID.
-    pub(super) fn remove(&self, kind: Kind, uid: &str) {
+    pub(super) fn remove(&self, kind: ObjectKind, uid: &str) {
         let mut known = self.write();
-        if kind == Kind::Pod {
+        if kind == ObjectKind::Pod {
             return known.replace(uid, None);
         }
         let objects = known.objects.entry(kind).or_default();
@@ -145,9 +148,9 @@ impl ObjectCache {
     }
 
     /// Removes all objects of a kind except those with these UIDs.
-    pub(super) fn retain(&self, kind: Kind, uids: &HashSet<String>) {
+    pub(super) fn retain(&self, kind: ObjectKind, uids: &HashSet<String>) {
         let mut known = self.write();
-        if kind == Kind::Pod {
+        if kind == ObjectKind::Pod {
             let gone = known.pods.keys().filter(|uid| !uids.contains(&***uid));
             for uid in gone.cloned().collect::<Vec<_>>() {
                 known.replace(&uid, None);
@@ -159,12 +162,12 @@ impl ObjectCache {
     }
 
     /// Looks up an object by UID, or by namespace and name.
-    pub(super) fn object(&self, kind: Kind, key: &str) -> Option<Arc<Object>> {
+    pub(super) fn object(&self, kind: ObjectKind, key: &str) -> Option<Arc<CachedObject>> {
         self.read().objects.get(&kind)?.get(key).cloned()
     }
 
     /// Returns the pod's namespace, node or owner of the given kind.
-    pub(super) fn parent(&self, kind: Kind, pod: &Pod) -> Option<Arc<Object>> {
+    pub(super) fn parent(&self, kind: ObjectKind, pod: &CachedPod) -> Option<Arc<CachedObject>> {
         let place = &pod.object;
         let owner = |kind: &str| {
             let mut owners = place.owners.iter();
@@ -173,21 +176,21 @@ impl ObjectCache {
                 .map(|owner| &*owner.uid)
         };
         match kind {
-            Kind::Pod => None,
-            Kind::Namespace => self.object(kind, &join("", &place.namespace)),
-            Kind::Node => self.object(kind, &join("", &pod.node)),
-            Kind::Deployment => {
-                let set = self.parent(Kind::ReplicaSet, pod);
+            ObjectKind::Pod => None,
+            ObjectKind::Namespace => self.object(kind, &join("", &place.namespace)),
+            ObjectKind::Node => self.object(kind, &join("", &pod.node)),
+            ObjectKind::Deployment => {
+                let set = self.parent(ObjectKind::ReplicaSet, pod);
                 let known = set.as_ref().and_then(|set| set.controller("Deployment"));
                 match known {
                     Some(deployment) => self.object(kind, &deployment.uid),
                     None => self.object(kind, &join(&place.namespace, pod.deployment.as_deref()?)),
                 }
             }
-            Kind::ReplicaSet => self.object(kind, owner("ReplicaSet")?),
-            Kind::StatefulSet => self.object(kind, owner("StatefulSet")?),
-            Kind::DaemonSet => self.object(kind, owner("DaemonSet")?),
-            Kind::Job => self.object(kind, owner("Job")?),
+            ObjectKind::ReplicaSet => self.object(kind, owner("ReplicaSet")?),
+            ObjectKind::StatefulSet => self.object(kind, owner("StatefulSet")?),
+            ObjectKind::DaemonSet => self.object(kind, owner("DaemonSet")?),
+            ObjectKind::Job => self.object(kind, owner("Job")?),
         }
     }
 

@@ -13,8 +13,8 @@ fn arguments(text: &str) -> Result<Arguments, String> {
     decode(&format!("{text}\noutput {{ }}"))
 }
 
-fn sampler(text: &str) -> Sampler {
-    Sampler::of(&arguments(text).unwrap())
+fn sampler(text: &str) -> ProbabilisticSampler {
+    ProbabilisticSampler::of(&arguments(text).unwrap())
 }
 
 fn pair(key: &str, value: Value) -> KeyValue {
@@ -57,7 +57,7 @@ fn hex(text: &str) -> Vec<u8> {
 }
 
 /// Builds the sampler for a golden row.
-fn of_row(row: &Json) -> Sampler {
+fn of_row(row: &Json) -> ProbabilisticSampler {
     let source = if row["record"] == true {
         "record"
     } else {

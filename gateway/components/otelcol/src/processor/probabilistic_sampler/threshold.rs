@@ -12,13 +12,13 @@ pub(super) const PROBABILITY_MIN: f64 = 1.0 / RANGE as f64;
 
 /// A rejection threshold: the number of randomness values that are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Threshold(u64);
+pub(super) struct RejectionThreshold(u64);
 
 /// The randomness of an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Randomness(u64);
 
-impl Threshold {
+impl RejectionThreshold {
     /// Keeps everything.
     pub(super) const ALWAYS: Self = Self(0);
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::threshold::{Randomness, Threshold};
+use super::threshold::{Randomness, RejectionThreshold};
 
 /// Maximum size of a trace state and of its `ot` member.
 const LENGTH_MAX: usize = 1024;
@@ -17,7 +17,7 @@ const MEMBER: &str = "ot";
 /// A parsed trace state.
 #[derive(Debug, Default)]
 pub(super) struct TraceState<'a> {
-    pub(super) threshold: Option<Threshold>,
+    pub(super) threshold: Option<RejectionThreshold>,
     pub(super) randomness: Option<Randomness>,
     /// The other fields of the `ot` member.
     fields: Vec<(&'a str, &'a str)>,
@@ -65,7 +65,7 @@ impl<'a> TraceState<'a> {
                 return None;
             }
             match name {
-                "th" => self.threshold = Some(Threshold::parse(value)?),
+                "th" => self.threshold = Some(RejectionThreshold::parse(value)?),
                 "rv" => self.randomness = Some(Randomness::parse(value)?),
                 _ => self.fields.push((name, value)),
             }

@@ -15,7 +15,7 @@ static LINES: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(".*").expect("the regular expression is valid"));
 
 #[derive(Clone, Debug)]
-pub(super) enum Mask {
+pub(super) enum MaskFunction {
     Stars,
     Md5,
     Sha1,
@@ -24,7 +24,7 @@ pub(super) enum Mask {
     HmacSha512(Secret),
 }
 
-impl Mask {
+impl MaskFunction {
     /// Selects the mask by its case-insensitive hash name.
     pub(super) fn new(function: &str, key: Option<&Secret>) -> Result<Self, ArgumentError> {
         let needs = |bytes: usize| {

@@ -13,9 +13,9 @@ use regex::Regex;
 
 use super::{
     Arguments,
-    mask::Mask,
+    mask::MaskFunction,
     sanitizers::Sanitizers,
-    summary::{ATTRIBUTES, BODY, RedactionReport, Summary},
+    summary::{ATTRIBUTES, BODY, RedactionReport, SummaryLevel},
 };
 
 /// The field number of a log record's body.
@@ -29,7 +29,7 @@ const LIST: u32 = 5;
 const MAP: u32 = 6;
 
 #[derive(Debug)]
-pub(super) struct Rules {
+pub(super) struct RedactionRules {
     /// `None` if all keys are allowed.
     allowed_keys: Option<HashSet<String>>,
     ignored_keys: HashSet<String>,
@@ -38,15 +38,15 @@ pub(super) struct Rules {
     allowed_values: Vec<Regex>,
     blocked_values: Vec<Regex>,
     all_types: bool,
-    mask: Mask,
+    mask: MaskFunction,
     sanitizers: Sanitizers,
-    summary: Summary,
+    summary: SummaryLevel,
 }
 
 /// One pass over a request. Separate passes are needed because fields may be encoded in any order,
 /// and edits follow the byte order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum RedactionPass {
     Resources,
     Scopes,
     /// Log records, spans or data points.
@@ -56,13 +56,13 @@ enum Step {
 }
 
 /// The outcome for one element of an array or map.
-enum Part {
+enum ElementOutcome {
     Kept,
     Changed(Vec<u8>),
     Removed,
 }
 
-impl Rules {
+impl RedactionRules {
     pub(super) fn new(arguments: &Arguments) -> Result<Self, ArgumentError> {
         let patterns = |name: &'static str, list: &[String]| {
             let patterns = list.iter().map(|pattern| search(pattern));
@@ -87,7 +87,7 @@ impl Rules {
             allowed_values: patterns("allowed_values", &arguments.allowed_values)?,
             blocked_values: patterns("blocked_values", &arguments.blocked_values)?,
             all_types: arguments.redact_all_types,
-            mask: Mask::new(&arguments.hash_function, arguments.hmac_key.as_ref())?,
+            mask: MaskFunction::new(&arguments.hash_function, arguments.hmac_key.as_ref())?,
             sanitizers: Sanitizers::new(
                 arguments.url_sanitizer.as_ref(),
                 arguments.db_sanitizer.as_ref(),
@@ -100,27 +100,27 @@ impl Rules {
     pub(super) fn apply(&self, signal: Signal, body: &[u8]) -> Option<Vec<u8>> {
         let mut edited = None;
         for step in [
-            Step::Resources,
-            Step::Scopes,
-            Step::Items,
-            Step::PartsOfSpans,
+            RedactionPass::Resources,
+            RedactionPass::Scopes,
+            RedactionPass::Items,
+            RedactionPass::PartsOfSpans,
         ] {
-            if step != Step::PartsOfSpans || signal == Signal::Traces {
+            if step != RedactionPass::PartsOfSpans || signal == Signal::Traces {
                 let before = edited.as_deref().unwrap_or(body);
-                edited = self.take(step, signal, before).or(edited);
+                edited = self.run_pass(step, signal, before).or(edited);
             }
         }
         edited
     }
 
-    fn take(&self, step: Step, signal: Signal, body: &[u8]) -> Option<Vec<u8>> {
+    fn run_pass(&self, step: RedactionPass, signal: Signal, body: &[u8]) -> Option<Vec<u8>> {
         edit(signal, body, |resource| match step {
-            Step::Resources => self.attributes(resource),
+            RedactionPass::Resources => self.attributes(resource),
             _ => resource.each(&mut |scope| match step {
-                Step::Scopes => self.attributes(scope),
+                RedactionPass::Scopes => self.attributes(scope),
                 _ => scope.each(&mut |entry| match (step, signal) {
-                    (Step::Items, Signal::Logs) => self.log_record(entry),
-                    (Step::Items, Signal::Traces) => self.span(entry),
+                    (RedactionPass::Items, Signal::Logs) => self.log_record(entry),
+                    (RedactionPass::Items, Signal::Traces) => self.span(entry),
                     _ => entry.each(&mut |part| self.attributes(part)),
                 }),
             }),
@@ -203,11 +203,11 @@ impl Rules {
                 let path = join(path, key);
                 if self.ignores(key) {
                     report.ignored.record(&path);
-                    return Part::Kept;
+                    return ElementOutcome::Kept;
                 }
                 if !self.allows(key) {
                     report.removed.record(&path);
-                    return Part::Removed;
+                    return ElementOutcome::Removed;
                 }
                 let changed = if has(&self.blocked_key_patterns, key) {
                     report.masked.record(&path);
@@ -219,11 +219,11 @@ impl Rules {
                     let value = value.last().and_then(|field| field.value.bytes());
                     value.and_then(|value| self.value(&path, value, report))
                 };
-                changed.map_or(Part::Kept, |changed| {
+                changed.map_or(ElementOutcome::Kept, |changed| {
                     let mut pair = Vec::new();
                     write::bytes(&mut pair, 1, key.as_bytes());
                     write::bytes(&mut pair, 2, &changed);
-                    Part::Changed(pair)
+                    ElementOutcome::Changed(pair)
                 })
             }),
             AttributeValue::Array(_) => {
@@ -232,7 +232,7 @@ impl Rules {
                     let path = join(path, &format!("[{place}]"));
                     place += 1;
                     let changed = self.value(&path, element, report);
-                    changed.map_or(Part::Kept, Part::Changed)
+                    changed.map_or(ElementOutcome::Kept, ElementOutcome::Changed)
                 })
             }
             value => {
@@ -296,19 +296,23 @@ fn text(text: &str) -> Vec<u8> {
 }
 
 /// Rewrites the elements of the array or map in field `number`. Returns `None` if nothing changes.
-fn rewrite(value: &[u8], number: u32, mut change: impl FnMut(&[u8]) -> Part) -> Option<Vec<u8>> {
+fn rewrite(
+    value: &[u8],
+    number: u32,
+    mut change: impl FnMut(&[u8]) -> ElementOutcome,
+) -> Option<Vec<u8>> {
     let list = Fields::new(value).filter(|field| field.number == number);
     let list = list.last()?.value.bytes()?;
     let (mut out, mut is_changed) = (Vec::new(), false);
     for field in Fields::new(list) {
         let part = field.value.bytes().filter(|_| field.number == 1);
-        match part.map_or(Part::Kept, &mut change) {
-            Part::Kept => out.extend_from_slice(field.raw),
-            Part::Changed(part) => {
+        match part.map_or(ElementOutcome::Kept, &mut change) {
+            ElementOutcome::Kept => out.extend_from_slice(field.raw),
+            ElementOutcome::Changed(part) => {
                 write::bytes(&mut out, 1, &part);
                 is_changed = true;
             }
-            Part::Removed => is_changed = true,
+            ElementOutcome::Removed => is_changed = true,
         }
     }
     is_changed.then(|| {

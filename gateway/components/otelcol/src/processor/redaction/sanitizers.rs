@@ -3,7 +3,7 @@
 use std::{borrow::Cow, collections::HashSet};
 
 use protos::{AttributeValue, Span};
-use sanitize::Dialect;
+use sanitize::SqlDialect;
 
 /// `SpanKind`.
 const INTERNAL: i32 = 1;
@@ -202,7 +202,7 @@ impl Sanitizers {
 impl DatabaseKind {
     fn has(self, system: &str) -> bool {
         match self {
-            Self::Sql => Dialect::of(system).is_some(),
+            Self::Sql => SqlDialect::of(system).is_some(),
             Self::Redis => system == "redis",
             Self::Valkey => system == "valkey",
             Self::Memcached => system == "memcached",
@@ -215,7 +215,7 @@ impl DatabaseKind {
     fn sanitize(self, text: &str, system: Option<&str>) -> String {
         match self {
             Self::Sql => {
-                let dialect = system.and_then(Dialect::of);
+                let dialect = system.and_then(SqlDialect::of);
                 sanitize::sql(text, dialect.unwrap_or_default())
             }
             Self::Redis | Self::Valkey => sanitize::redis(text),

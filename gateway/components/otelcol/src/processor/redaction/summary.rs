@@ -4,7 +4,7 @@ use protos::{AttributeValue, edit::AttributeList};
 
 /// The level of detail of the summary.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Summary {
+pub(super) enum SummaryLevel {
     /// No summary.
     #[keyword("")]
     None,
@@ -50,7 +50,7 @@ pub(super) const BODY: [Names; 4] = [
 /// The keys that were removed, masked, allowed by value, and ignored.
 #[derive(Debug)]
 pub(super) struct RedactionReport {
-    summary: Summary,
+    summary: SummaryLevel,
     pub(super) removed: RedactedKeys,
     pub(super) masked: RedactedKeys,
     pub(super) allowed: RedactedKeys,
@@ -74,10 +74,10 @@ impl RedactedKeys {
 }
 
 impl RedactionReport {
-    pub(super) fn nothing(summary: Summary) -> Self {
+    pub(super) fn nothing(summary: SummaryLevel) -> Self {
         let keys = || RedactedKeys {
             count: 0,
-            names: (summary == Summary::Debug).then(Vec::new),
+            names: (summary == SummaryLevel::Debug).then(Vec::new),
         };
         Self {
             summary,
@@ -90,7 +90,7 @@ impl RedactionReport {
 
     /// Writes the summary, adding to that of any earlier processor.
     pub(super) fn write_summary(self, list: &mut AttributeList<'_>, names: [Names; 4]) {
-        if matches!(self.summary, Summary::None | Summary::Silent) {
+        if matches!(self.summary, SummaryLevel::None | SummaryLevel::Silent) {
             return;
         }
         let all = [self.removed, self.masked, self.allowed, self.ignored];

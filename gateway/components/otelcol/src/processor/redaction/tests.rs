@@ -19,9 +19,9 @@ use protos::{
 
 use super::*;
 
-fn rules(arguments: &str) -> Result<Rules, String> {
+fn rules(arguments: &str) -> Result<RedactionRules, String> {
     let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}"))?;
-    Rules::new(&arguments).map_err(|error| error.to_string())
+    RedactionRules::new(&arguments).map_err(|error| error.to_string())
 }
 
 fn any(value: Value) -> Option<AnyValue> {
@@ -51,7 +51,11 @@ fn shown(attributes: &[KeyValue]) -> String {
 }
 
 /// Returns the redacted attributes and body of a log record.
-fn redacted(rules: &Rules, attributes: Vec<KeyValue>, body: Option<AnyValue>) -> (String, String) {
+fn redacted(
+    rules: &RedactionRules,
+    attributes: Vec<KeyValue>,
+    body: Option<AnyValue>,
+) -> (String, String) {
     let record = LogRecord {
         attributes,
         body,
@@ -257,7 +261,7 @@ fn all_parts_of_a_span_are_redacted() {
 }
 
 /// Returns the sanitized name and attributes of a span.
-fn sanitized(rules: &Rules, name: &str, kind: i32, attributes: &[(&str, &str)]) -> String {
+fn sanitized(rules: &RedactionRules, name: &str, kind: i32, attributes: &[(&str, &str)]) -> String {
     let span = Span {
         name: name.to_owned(),
         kind,

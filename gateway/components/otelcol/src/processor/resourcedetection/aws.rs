@@ -8,7 +8,7 @@ use regex::Regex;
 use serde_json::Value as Json;
 
 use super::{
-    found::{DetectedAttributes, DetectionError, text},
+    detected::{DetectedAttributes, DetectionError, text},
     host_env::HostEnvironment,
     kubernetes,
     toggles::attribute_catalog,

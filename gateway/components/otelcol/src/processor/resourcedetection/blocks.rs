@@ -10,12 +10,12 @@ use super::{
     aws, clouds, gcp,
     kubernetes::{self, AuthType},
     local, system,
-    toggles::{DetectorBlock, Toggles},
+    toggles::{AttributeToggles, DetectorBlock},
 };
 
 /// One block per detector. A block has no effect unless its detector is listed in `detectors`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Blocks {
+pub(super) struct DetectorBlocks {
     /// Configures the Akamai detector.
     #[block(default)]
     pub(super) akamai: DetectorBlock<clouds::Akamai>,
@@ -99,7 +99,7 @@ pub(super) struct AzureBlock {
     pub(super) tags: Vec<String>,
     /// Selects the attributes to add.
     #[block(default)]
-    pub(super) resource_attributes: Toggles<clouds::Azure>,
+    pub(super) resource_attributes: AttributeToggles<clouds::Azure>,
 }
 
 /// Configures the Amazon EC2 detector.
@@ -124,7 +124,7 @@ pub(super) struct Ec2Block {
     pub(super) tags_from_imds: bool,
     /// Selects the attributes to add.
     #[block(default)]
-    pub(super) resource_attributes: Toggles<aws::Ec2>,
+    pub(super) resource_attributes: AttributeToggles<aws::Ec2>,
 }
 
 /// Configures the Amazon EKS detector.
@@ -137,7 +137,7 @@ pub(super) struct EksBlock {
     /// Selects the attributes to add. `k8s.cluster.name` is not supported, because it requires the
     /// EC2 API.
     #[block(default)]
-    pub(super) resource_attributes: Toggles<aws::Eks>,
+    pub(super) resource_attributes: AttributeToggles<aws::Eks>,
 }
 
 /// Configures the kubeadm detector.
@@ -151,7 +151,7 @@ pub(super) struct KubeadmBlock {
     pub(super) context: String,
     /// Selects the attributes to add.
     #[block(default)]
-    pub(super) resource_attributes: Toggles<kubernetes::Kubeadm>,
+    pub(super) resource_attributes: AttributeToggles<kubernetes::Kubeadm>,
 }
 
 /// Configures the Kubernetes node detector.
@@ -168,7 +168,7 @@ pub(super) struct NodeBlock {
     pub(super) node_from_env_var: String,
     /// Selects the attributes to add.
     #[block(default)]
-    pub(super) resource_attributes: Toggles<kubernetes::KubernetesNode>,
+    pub(super) resource_attributes: AttributeToggles<kubernetes::KubernetesNode>,
 }
 
 /// Configures the OpenStack Nova detector.
@@ -183,7 +183,7 @@ pub(super) struct NovaBlock {
     pub(super) labels: Vec<String>,
     /// Selects the attributes to add.
     #[block(default)]
-    pub(super) resource_attributes: Toggles<clouds::Nova>,
+    pub(super) resource_attributes: AttributeToggles<clouds::Nova>,
 }
 
 /// Compiles the regular expressions of an argument.

@@ -4,7 +4,7 @@ use http::Method;
 use regex::Regex;
 
 use super::{
-    found::{DetectedAttributes, DetectionError, text},
+    detected::{DetectedAttributes, DetectionError, text},
     host_env::HostEnvironment,
     toggles::attribute_catalog,
 };

@@ -7,11 +7,11 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
-    Arguments, Detector,
+    Arguments, ResourceDetector,
     aws::{self, RetryPolicy},
-    blocks::{Blocks, patterns},
+    blocks::{DetectorBlocks, patterns},
     clouds,
-    found::{DetectedAttributes, DetectionError},
+    detected::{DetectedAttributes, DetectionError},
     gcp,
     host_env::HostEnvironment,
     kubernetes, local, system,
@@ -44,7 +44,7 @@ impl Arguments {
     /// Runs one detector, with retries.
     async fn detect_until(
         &self,
-        detector: Detector,
+        detector: ResourceDetector,
         host_env: &HostEnvironment,
         until: Instant,
     ) -> Result<DetectedAttributes, String> {
@@ -76,16 +76,16 @@ impl Arguments {
     }
 }
 
-impl Blocks {
+impl DetectorBlocks {
     /// Whether the detector's own block sets `fail_on_missing_metadata`.
-    fn fails(&self, detector: Detector) -> bool {
+    fn fails(&self, detector: ResourceDetector) -> bool {
         match detector {
-            Detector::AlibabaEcs => self.alibaba_ecs.fail_on_missing_metadata,
-            Detector::Ec2 => self.ec2.fail_on_missing_metadata,
-            Detector::Nova => self.nova.fail_on_missing_metadata,
-            Detector::TencentCvm => self.tencent_cvm.fail_on_missing_metadata,
-            Detector::Upcloud => self.upcloud.fail_on_missing_metadata,
-            Detector::Vultr => self.vultr.fail_on_missing_metadata,
+            ResourceDetector::AlibabaEcs => self.alibaba_ecs.fail_on_missing_metadata,
+            ResourceDetector::Ec2 => self.ec2.fail_on_missing_metadata,
+            ResourceDetector::Nova => self.nova.fail_on_missing_metadata,
+            ResourceDetector::TencentCvm => self.tencent_cvm.fail_on_missing_metadata,
+            ResourceDetector::Upcloud => self.upcloud.fail_on_missing_metadata,
+            ResourceDetector::Vultr => self.vultr.fail_on_missing_metadata,
             _ => false,
         }
     }
@@ -93,41 +93,41 @@ impl Blocks {
     /// Runs one detector once and removes the disabled attributes.
     async fn detect_once(
         &self,
-        detector: Detector,
+        detector: ResourceDetector,
         host_env: &HostEnvironment,
         fails: bool,
     ) -> Result<DetectedAttributes, DetectionError> {
         let compile = |error: ArgumentError| DetectionError::Failed(error.to_string());
         Ok(match detector {
-            Detector::Akamai => clouds::akamai(host_env)
+            ResourceDetector::Akamai => clouds::akamai(host_env)
                 .await?
                 .only(&self.akamai.resource_attributes),
-            Detector::Aks => clouds::aks(host_env)
+            ResourceDetector::Aks => clouds::aks(host_env)
                 .await?
                 .only(&self.aks.resource_attributes),
-            Detector::AlibabaEcs => {
+            ResourceDetector::AlibabaEcs => {
                 let found = clouds::alibaba_ecs(host_env).await?;
                 found.only(&self.alibaba_ecs.resource_attributes)
             }
-            Detector::Azure => {
+            ResourceDetector::Azure => {
                 let tags = patterns("tags", &self.azure.tags).map_err(compile)?;
                 clouds::azure(host_env, &tags)
                     .await?
                     .only(&self.azure.resource_attributes)
             }
-            Detector::Consul => {
+            ResourceDetector::Consul => {
                 let found = local::consul(host_env, &self.consul).await?;
                 found.only(&self.consul.resource_attributes)
             }
-            Detector::Digitalocean => {
+            ResourceDetector::Digitalocean => {
                 let found = clouds::digitalocean(host_env).await?;
                 found.only(&self.digitalocean.resource_attributes)
             }
-            Detector::Docker => local::docker()
+            ResourceDetector::Docker => local::docker()
                 .await?
                 .only(&self.docker.resource_attributes),
-            Detector::Dynatrace => local::dynatrace(host_env)?,
-            Detector::Ec2 => {
+            ResourceDetector::Dynatrace => local::dynatrace(host_env)?,
+            ResourceDetector::Ec2 => {
                 let tags = patterns("tags", &self.ec2.tags).map_err(compile)?;
                 let retry = RetryPolicy {
                     attempts: self.ec2.max_attempts,
@@ -136,64 +136,68 @@ impl Blocks {
                 let found = aws::ec2(host_env, retry, &tags).await?;
                 found.only(&self.ec2.resource_attributes)
             }
-            Detector::Ecs => aws::ecs(host_env)
+            ResourceDetector::Ecs => aws::ecs(host_env)
                 .await?
                 .only(&self.ecs.resource_attributes),
-            Detector::Eks => aws::eks(host_env)
+            ResourceDetector::Eks => aws::eks(host_env)
                 .await?
                 .only(&self.eks.resource_attributes),
-            Detector::Elasticbeanstalk => {
+            ResourceDetector::Elasticbeanstalk => {
                 let found = aws::elasticbeanstalk(host_env)?;
                 found.only(&self.elasticbeanstalk.resource_attributes)
             }
-            Detector::Env => local::env(host_env)?,
-            Detector::Gcp => {
+            ResourceDetector::Env => local::env(host_env)?,
+            ResourceDetector::Gcp => {
                 let found = gcp::gcp(host_env, fails).await?;
                 gcp::rename(found.only(&self.gcp.resource_attributes))
             }
-            Detector::Heroku => local::heroku(host_env)?.only(&self.heroku.resource_attributes),
-            Detector::Hetzner => clouds::hetzner(host_env)
+            ResourceDetector::Heroku => {
+                local::heroku(host_env)?.only(&self.heroku.resource_attributes)
+            }
+            ResourceDetector::Hetzner => clouds::hetzner(host_env)
                 .await?
                 .only(&self.hetzner.resource_attributes),
-            Detector::Kubeadm => {
+            ResourceDetector::Kubeadm => {
                 let block = &self.kubeadm;
                 let found = kubernetes::kubeadm(host_env, block.auth_type, &block.context).await?;
                 found.only(&block.resource_attributes)
             }
-            Detector::KubernetesNode => {
+            ResourceDetector::KubernetesNode => {
                 let block = &self.kubernetes_node;
                 let (context, variable) = (&block.context, &block.node_from_env_var);
                 let found = kubernetes::node(host_env, block.auth_type, context, variable).await?;
                 found.only(&block.resource_attributes)
             }
-            Detector::Lambda => aws::lambda(host_env)?.only(&self.lambda.resource_attributes),
-            Detector::Nova => {
+            ResourceDetector::Lambda => {
+                aws::lambda(host_env)?.only(&self.lambda.resource_attributes)
+            }
+            ResourceDetector::Nova => {
                 let labels = patterns("labels", &self.nova.labels).map_err(compile)?;
                 clouds::nova(host_env, &labels)
                     .await?
                     .only(&self.nova.resource_attributes)
             }
             // Validation already warned that it is not supported.
-            Detector::Openshift => DetectedAttributes::default(),
-            Detector::Oraclecloud => {
+            ResourceDetector::Openshift => DetectedAttributes::default(),
+            ResourceDetector::Oraclecloud => {
                 let found = clouds::oraclecloud(host_env).await?;
                 found.only(&self.oraclecloud.resource_attributes)
             }
-            Detector::Scaleway => clouds::scaleway(host_env)
+            ResourceDetector::Scaleway => clouds::scaleway(host_env)
                 .await?
                 .only(&self.scaleway.resource_attributes),
-            Detector::System => {
+            ResourceDetector::System => {
                 let found = system::system(host_env, &self.system).await?;
                 found.only(&self.system.resource_attributes)
             }
-            Detector::TencentCvm => {
+            ResourceDetector::TencentCvm => {
                 let found = clouds::tencent_cvm(host_env).await?;
                 found.only(&self.tencent_cvm.resource_attributes)
             }
-            Detector::Upcloud => clouds::upcloud(host_env)
+            ResourceDetector::Upcloud => clouds::upcloud(host_env)
                 .await?
                 .only(&self.upcloud.resource_attributes),
-            Detector::Vultr => clouds::vultr(host_env)
+            ResourceDetector::Vultr => clouds::vultr(host_env)
                 .await?
                 .only(&self.vultr.resource_attributes),
         })

@@ -1,7 +1,7 @@
 //! The Google Cloud detector: Compute Engine, GKE, Cloud Run, Cloud Functions and App Engine.
 
 use super::{
-    found::{DetectedAttributes, DetectionError},
+    detected::{DetectedAttributes, DetectionError},
     host_env::HostEnvironment,
     toggles::attribute_catalog,
 };

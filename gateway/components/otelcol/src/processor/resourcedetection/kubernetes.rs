@@ -6,7 +6,7 @@ use kube::{Api, Client, Config, config::KubeConfigOptions};
 use syntax::stdlib::parse_yaml_texts;
 
 use super::{
-    found::{DetectedAttributes, DetectionError},
+    detected::{DetectedAttributes, DetectionError},
     host_env::HostEnvironment,
     toggles::attribute_catalog,
 };
@@ -185,7 +185,7 @@ mod tests {
         Client::new(service, "default")
     }
 
-    fn texts(found: &DetectedAttributes) -> Vec<(&str, String)> {
+    fn string_pairs(found: &DetectedAttributes) -> Vec<(&str, String)> {
         let texts = found.attributes.iter();
         texts
             .map(|(name, value)| (&**name, value.view().to_text().into_owned()))
@@ -203,7 +203,7 @@ mod tests {
             ("k8s.node.name", "n1".to_owned()),
             ("k8s.node.uid", "u1".to_owned()),
         ];
-        assert_eq!(texts(&found), expected);
+        assert_eq!(string_pairs(&found), expected);
         assert!(matches!(
             node_of(node, "n2").await,
             Err(DetectionError::Missing(_))
@@ -223,7 +223,7 @@ mod tests {
             ("k8s.cluster.name", "prod".to_owned()),
             ("k8s.cluster.uid", "u2".to_owned()),
         ];
-        assert_eq!(texts(&found), expected);
+        assert_eq!(string_pairs(&found), expected);
     }
 
     #[tokio::test]

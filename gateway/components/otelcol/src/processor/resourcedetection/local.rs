@@ -5,9 +5,9 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value as Json;
 
 use super::{
-    found::{DetectedAttributes, DetectionError},
+    detected::{DetectedAttributes, DetectionError},
     host_env::HostEnvironment,
-    toggles::{Toggles, attribute_catalog},
+    toggles::{AttributeToggles, attribute_catalog},
 };
 
 attribute_catalog! {
@@ -125,7 +125,7 @@ pub(super) struct ConsulBlock {
     token: Option<syntax::Secret>,
     /// Selects the attributes to add.
     #[block(default)]
-    pub(super) resource_attributes: Toggles<Consul>,
+    pub(super) resource_attributes: AttributeToggles<Consul>,
 }
 
 pub(super) async fn consul(host_env: &HostEnvironment, block: &ConsulBlock) -> Detected {

@@ -7,9 +7,9 @@ use hickory_resolver::proto::rr::{RData, RecordType};
 use protos::edit::Encoded;
 
 use super::{
-    found::{DetectedAttributes, DetectionError},
+    detected::{DetectedAttributes, DetectionError},
     host_env::HostEnvironment,
-    toggles::{Toggles, attribute_catalog},
+    toggles::{AttributeToggles, attribute_catalog},
 };
 
 attribute_catalog! {
@@ -29,7 +29,7 @@ pub(super) struct SystemBlock {
     hostname_sources: Vec<NameSource>,
     /// Selects the attributes to add.
     #[block(default)]
-    pub(super) resource_attributes: Toggles<System>,
+    pub(super) resource_attributes: AttributeToggles<System>,
 }
 
 /// A source of the host name.

@@ -60,12 +60,12 @@ pub(super) use attribute_catalog;
 
 /// The enabled attributes of a detector.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Toggles<C> {
+pub(super) struct AttributeToggles<C> {
     added: Vec<&'static str>,
     of: PhantomData<C>,
 }
 
-impl<C: AttributeCatalog> Toggles<C> {
+impl<C: AttributeCatalog> AttributeToggles<C> {
     /// Whether an attribute is enabled. Attributes without a toggle always are.
     pub(super) fn has(&self, attribute: &str) -> bool {
         let can_be_chosen = C::ATTRIBUTES.iter().any(|(name, _)| *name == attribute);
@@ -96,7 +96,7 @@ pub(super) fn attributes_schema<C: AttributeCatalog>() -> Schema {
     }
 }
 
-impl<C: AttributeCatalog> Arguments for Toggles<C> {
+impl<C: AttributeCatalog> Arguments for AttributeToggles<C> {
     fn schema() -> &'static Schema {
         C::attributes_schema()
     }
@@ -120,7 +120,7 @@ impl<C: AttributeCatalog> Arguments for Toggles<C> {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct DetectorBlock<C> {
     pub(super) fail_on_missing_metadata: bool,
-    pub(super) resource_attributes: Toggles<C>,
+    pub(super) resource_attributes: AttributeToggles<C>,
 }
 
 /// The argument that only some blocks have.
@@ -139,7 +139,7 @@ pub(super) fn block_schema<C: AttributeCatalog>() -> Schema {
         ));
     }
     let doc = "Selects the attributes to add.";
-    fields.push(Field::block::<Toggles<C>>(
+    fields.push(Field::block::<AttributeToggles<C>>(
         "resource_attributes",
         doc,
         false,

@@ -4,58 +4,58 @@ use std::{collections::HashSet, sync::Arc};
 
 use common::ArgumentError;
 use engine::relabel::search;
-use ottl::{Filter, Level};
+use ottl::{ConditionFilter, ContextLevel};
 use protos::Signal;
 use syntax::decode::Invalid;
 
 use super::{
     super::super::{
-        failures::RateLimitedLog,
+        rate_limited_log::RateLimitedLog,
         statements::{ErrorMode, explain, pattern, sentence},
     },
-    conditions::{Condition, Conditions, OttlConditions, StringMatcher},
-    policies::{self, Part, TokenBucket},
+    conditions::{OttlConditions, PolicyConditions, SpanCondition, StringMatcher},
+    policies::{self, AllocatedPolicy, TokenBucket},
 };
 
 /// A sampling policy. `drop` policies are evaluated first and override all others. Otherwise, a
 /// trace is sampled if any policy samples it.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Policy {
+pub(super) struct PolicyBlock {
     #[squash]
-    rule: Rule,
+    rule: SubPolicyBlock,
     /// Divides a span rate among several policies.
     #[block]
-    composite: Option<Composite>,
+    composite: Option<CompositeBlock>,
     /// Samples traces that all sub-policies sample.
     #[block]
-    and: Option<And>,
+    and: Option<AndBlock>,
     /// Samples traces that the sub-policy does not sample.
     #[block]
-    not: Option<Not>,
+    not: Option<NotBlock>,
     /// Drops traces that all sub-policies sample, regardless of other policies.
     #[block]
-    drop: Option<Drop>,
+    drop: Option<DropBlock>,
 }
 
 /// A policy without sub-policies.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Rule {
+pub(super) struct SubPolicyBlock {
     /// Unique name of the policy, used in metrics.
     #[attr]
     name: String,
     /// Policy type. The block of the same name configures it. As in Alloy, the blocks of other
     /// types are ignored.
     #[attr(name = "type")]
-    kind: Kind,
+    kind: PolicyKind,
     /// Configures the `latency` policy.
     #[block]
-    latency: Option<Latency>,
+    latency: Option<LatencyBlock>,
     /// Configures the `numeric_attribute` policy.
     #[block]
     numeric_attribute: Option<NumericAttribute>,
     /// Configures the `probabilistic` policy.
     #[block]
-    probabilistic: Option<Probabilistic>,
+    probabilistic: Option<ProbabilisticBlock>,
     /// Configures the `status_code` policy.
     #[block]
     status_code: Option<StatusCode>,
@@ -84,7 +84,7 @@ pub(super) struct Rule {
 
 /// A policy type.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum PolicyKind {
     /// Samples every trace.
     #[keyword("always_sample")]
     AlwaysSample,
@@ -141,7 +141,7 @@ pub(super) enum Kind {
 /// Samples by trace duration, from the earliest span start to the latest span end, regardless of
 /// arrival order.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Latency {
+pub(super) struct LatencyBlock {
     /// Samples traces that last longer than this many milliseconds.
     #[attr]
     threshold_ms: i64,
@@ -172,7 +172,7 @@ pub(super) struct NumericAttribute {
 /// Samples a percentage of traces by hashing the trace ID. All nodes, and the Collector, select the
 /// same traces.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Probabilistic {
+pub(super) struct ProbabilisticBlock {
     /// Percentage of traces to sample.
     #[attr]
     sampling_percentage: f64,
@@ -187,12 +187,12 @@ pub(super) struct Probabilistic {
 pub(super) struct StatusCode {
     /// Status codes to match: `OK`, `ERROR` or `UNSET`.
     #[attr]
-    status_codes: Vec<Code>,
+    status_codes: Vec<SpanStatusCode>,
 }
 
 /// A span status code.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Code {
+pub(super) enum SpanStatusCode {
     /// No status.
     #[keyword("UNSET")]
     Unset,
@@ -304,33 +304,33 @@ pub(super) struct TraceState {
 
 /// Samples traces that all sub-policies sample.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct And {
+pub(super) struct AndBlock {
     /// A sub-policy.
     #[block(name = "and_sub_policy", min = 1)]
-    policies: Vec<Rule>,
+    policies: Vec<SubPolicyBlock>,
 }
 
 /// Inverts a policy.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Not {
+pub(super) struct NotBlock {
     /// The policy to invert.
     #[block(name = "not_sub_policy")]
-    policy: Rule,
+    policy: SubPolicyBlock,
 }
 
 /// Drops traces that all sub-policies sample.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Drop {
+pub(super) struct DropBlock {
     /// A sub-policy.
     #[block(name = "drop_sub_policy", min = 1)]
-    policies: Vec<Rule>,
+    policies: Vec<SubPolicyBlock>,
 }
 
 /// Divides a span rate among ordered sub-policies. The first sub-policy that matches a trace
 /// decides: the trace is sampled if it fits in that sub-policy's allocation.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub(super) struct Composite {
+pub(super) struct CompositeBlock {
     /// Total spans per second to divide.
     #[attr]
     max_total_spans_per_second: u64,
@@ -351,10 +351,10 @@ pub(super) struct Composite {
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct CompositePolicy {
     #[squash]
-    rule: Rule,
+    rule: SubPolicyBlock,
     /// Samples traces that all sub-policies sample.
     #[block]
-    and: Option<And>,
+    and: Option<AndBlock>,
 }
 
 /// The rate allocation of a sub-policy.
@@ -383,9 +383,9 @@ impl NumericAttribute {
         Ok(())
     }
 
-    fn condition(&self) -> Condition {
+    fn condition(&self) -> SpanCondition {
         let bound = |value| Some(value).filter(|value| *value != 0);
-        Condition::Number {
+        SpanCondition::Number {
             key: self.key.clone(),
             least: bound(self.min_value).unwrap_or(i64::MIN),
             most: bound(self.max_value).unwrap_or(i64::MAX),
@@ -405,9 +405,9 @@ impl StatusCode {
         }
     }
 
-    fn condition(&self) -> Condition {
+    fn condition(&self) -> SpanCondition {
         let codes = self.status_codes.iter().map(|code| *code as i32);
-        Condition::Status(codes.collect())
+        SpanCondition::Status(codes.collect())
     }
 }
 
@@ -418,17 +418,17 @@ impl StringAttribute {
             .map_err(|why| ArgumentError::new("values", why))
     }
 
-    fn condition(&self) -> Result<Condition, String> {
+    fn condition(&self) -> Result<SpanCondition, String> {
         let key = self.key.clone();
         if !self.enabled_regex_matching {
             let texts = self.values.iter().filter(|text| !text.is_empty());
             let wanted = StringMatcher::These(texts.cloned().collect());
-            return Ok(Condition::Text { key, wanted });
+            return Ok(SpanCondition::Text { key, wanted });
         }
         let patterns = self.values.iter().map(|pattern| search(pattern));
         let patterns: Result<_, _> = patterns.collect();
         let wanted = StringMatcher::Like(patterns.map_err(|error| error.to_string())?);
-        Ok(Condition::Text { key, wanted })
+        Ok(SpanCondition::Text { key, wanted })
     }
 }
 
@@ -442,32 +442,32 @@ impl OttlCondition {
         filter.map_err(|wrong| explain(&wrong, &lists))
     }
 
-    fn filter(&self) -> Result<Filter, Vec<ottl::StatementError>> {
+    fn filter(&self) -> Result<ConditionFilter, Vec<ottl::StatementError>> {
         let mode = match self.error_mode {
             ErrorMode::Silent => ottl::ErrorMode::Silent,
             ErrorMode::Ignore | ErrorMode::Propagate => ottl::ErrorMode::Ignore,
         };
         let conditions = [
-            (Level::Span, &self.span),
-            (Level::SpanEvent, &self.spanevent),
+            (ContextLevel::Span, &self.span),
+            (ContextLevel::SpanEvent, &self.spanevent),
         ]
         .into_iter()
-        .map(|(level, texts)| ottl::Conditions::new(Signal::Traces, level, texts, pattern));
+        .map(|(level, texts)| ottl::ConditionSequence::new(Signal::Traces, level, texts, pattern));
         let conditions = conditions.collect::<Result<_, _>>()?;
-        Ok(Filter::new(Signal::Traces, mode, conditions))
+        Ok(ConditionFilter::new(Signal::Traces, mode, conditions))
     }
 
-    fn condition(&self, policy: &str) -> Result<Condition, String> {
+    fn condition(&self, policy: &str) -> Result<SpanCondition, String> {
         let conditions = OttlConditions {
             policy: policy.to_owned(),
             filter: self.filter().map_err(|wrong| sentence(&wrong))?,
             failures: RateLimitedLog::default(),
         };
-        Ok(Condition::Ottl(Arc::new(conditions)))
+        Ok(SpanCondition::Ottl(Arc::new(conditions)))
     }
 }
 
-impl Composite {
+impl CompositeBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         let names: HashSet<&String> = self.policies.iter().map(|part| &part.rule.name).collect();
         match self.policy_order.iter().find(|name| !names.contains(name)) {
@@ -490,22 +490,25 @@ impl Composite {
         })
     }
 
-    fn build(&self, conditions: &mut Conditions) -> Result<policies::Composite, String> {
+    fn build(
+        &self,
+        conditions: &mut PolicyConditions,
+    ) -> Result<policies::CompositeSampler, String> {
         let place = |name: &String| self.policy_order.iter().position(|other| other == name);
         let mut ordered: Vec<&CompositePolicy> = self.policies.iter().collect();
         ordered.sort_by_key(|part| place(&part.rule.name).unwrap_or(usize::MAX));
-        let part = |part: &CompositePolicy| -> Result<Part, String> {
+        let part = |part: &CompositePolicy| -> Result<AllocatedPolicy, String> {
             let policy = match part.rule.kind {
-                Kind::And => part.rule.block(&part.and)?.build(conditions)?,
+                PolicyKind::And => part.rule.block(&part.and)?.build(conditions)?,
                 _ => part.rule.build(conditions)?,
             };
-            Ok(Part {
+            Ok(AllocatedPolicy {
                 policy,
                 spans_max: self.part_of(&part.rule.name),
                 spans: 0,
             })
         };
-        Ok(policies::Composite {
+        Ok(policies::CompositeSampler {
             spans_max: self.max_total_spans_per_second,
             parts: ordered.into_iter().map(part).collect::<Result<_, _>>()?,
             since: None,
@@ -513,17 +516,20 @@ impl Composite {
     }
 }
 
-impl And {
-    fn build(&self, conditions: &mut Conditions) -> Result<policies::Policy, String> {
-        all(&self.policies, conditions).map(policies::Policy::And)
+impl AndBlock {
+    fn build(&self, conditions: &mut PolicyConditions) -> Result<policies::SamplingPolicy, String> {
+        all(&self.policies, conditions).map(policies::SamplingPolicy::And)
     }
 }
 
-fn all(rules: &[Rule], conditions: &mut Conditions) -> Result<Vec<policies::Policy>, String> {
+fn all(
+    rules: &[SubPolicyBlock],
+    conditions: &mut PolicyConditions,
+) -> Result<Vec<policies::SamplingPolicy>, String> {
     rules.iter().map(|rule| rule.build(conditions)).collect()
 }
 
-impl Policy {
+impl PolicyBlock {
     pub(super) fn name(&self) -> &str {
         &self.rule.name
     }
@@ -532,28 +538,31 @@ impl Policy {
     ///
     /// # Errors
     /// Fails if the block for its type is missing.
-    pub(super) fn build(&self, conditions: &mut Conditions) -> Result<policies::Policy, String> {
+    pub(super) fn build(
+        &self,
+        conditions: &mut PolicyConditions,
+    ) -> Result<policies::SamplingPolicy, String> {
         let rule = &self.rule;
         Ok(match rule.kind {
-            Kind::Composite => {
+            PolicyKind::Composite => {
                 let composite = rule.block(&self.composite)?.build(conditions)?;
-                policies::Policy::Composite(composite)
+                policies::SamplingPolicy::Composite(composite)
             }
-            Kind::And => rule.block(&self.and)?.build(conditions)?,
-            Kind::Not => {
+            PolicyKind::And => rule.block(&self.and)?.build(conditions)?,
+            PolicyKind::Not => {
                 let policy = rule.block(&self.not)?.policy.build(conditions)?;
-                policies::Policy::Not(Box::new(policy))
+                policies::SamplingPolicy::Not(Box::new(policy))
             }
-            Kind::Drop => {
+            PolicyKind::Drop => {
                 let policies = all(&rule.block(&self.drop)?.policies, conditions)?;
-                policies::Policy::Drop(policies)
+                policies::SamplingPolicy::Drop(policies)
             }
             _ => rule.build(conditions)?,
         })
     }
 }
 
-impl Rule {
+impl SubPolicyBlock {
     /// Returns the block that the policy's type requires.
     fn block<'a, T>(&self, block: &'a Option<T>) -> Result<&'a T, String> {
         let (name, kind) = (&self.name, self.kind.as_str());
@@ -561,66 +570,74 @@ impl Rule {
         block.as_ref().ok_or_else(missing)
     }
 
-    fn build(&self, conditions: &mut Conditions) -> Result<policies::Policy, String> {
-        let mut meets = |condition, inverted| policies::Policy::Meets {
+    fn build(&self, conditions: &mut PolicyConditions) -> Result<policies::SamplingPolicy, String> {
+        let mut meets = |condition, inverted| policies::SamplingPolicy::Meets {
             condition: conditions.add(condition),
             inverted,
         };
         let (name, kind) = (&self.name, self.kind.as_str());
         Ok(match self.kind {
-            Kind::AlwaysSample => policies::Policy::Always,
-            Kind::TraceFlags => meets(Condition::SampledFlag, false),
-            Kind::Latency => self.block(&self.latency)?.build(),
-            Kind::Probabilistic => self.block(&self.probabilistic)?.build(),
-            Kind::SpanCount => self.block(&self.span_count)?.build(),
-            Kind::RateLimiting => {
+            PolicyKind::AlwaysSample => policies::SamplingPolicy::Always,
+            PolicyKind::TraceFlags => meets(SpanCondition::SampledFlag, false),
+            PolicyKind::Latency => self.block(&self.latency)?.build(),
+            PolicyKind::Probabilistic => self.block(&self.probabilistic)?.build(),
+            PolicyKind::SpanCount => self.block(&self.span_count)?.build(),
+            PolicyKind::RateLimiting => {
                 let limit = self.block(&self.rate_limiting)?;
-                policies::Policy::Spans(bucket(limit.spans_per_second, limit.burst_capacity))
+                policies::SamplingPolicy::Spans(bucket(
+                    limit.spans_per_second,
+                    limit.burst_capacity,
+                ))
             }
-            Kind::BytesLimiting => {
+            PolicyKind::BytesLimiting => {
                 let limit = self.block(&self.bytes_limiting)?;
-                policies::Policy::Bytes(bucket(limit.bytes_per_second, limit.burst_capacity))
+                policies::SamplingPolicy::Bytes(bucket(
+                    limit.bytes_per_second,
+                    limit.burst_capacity,
+                ))
             }
-            Kind::NumericAttribute => {
+            PolicyKind::NumericAttribute => {
                 let number = self.block(&self.numeric_attribute)?;
                 meets(number.condition(), number.invert_match)
             }
-            Kind::StringAttribute => {
+            PolicyKind::StringAttribute => {
                 let text = self.block(&self.string_attribute)?;
                 meets(text.condition()?, text.invert_match)
             }
-            Kind::BooleanAttribute => {
+            PolicyKind::BooleanAttribute => {
                 let truth = self.block(&self.boolean_attribute)?;
                 meets(truth.condition(), truth.invert_match)
             }
-            Kind::StatusCode => meets(self.block(&self.status_code)?.condition(), false),
-            Kind::TraceState => meets(self.block(&self.trace_state)?.condition(), false),
-            Kind::OttlCondition => meets(self.block(&self.ottl_condition)?.condition(name)?, false),
-            Kind::And | Kind::Not | Kind::Drop | Kind::Composite => {
+            PolicyKind::StatusCode => meets(self.block(&self.status_code)?.condition(), false),
+            PolicyKind::TraceState => meets(self.block(&self.trace_state)?.condition(), false),
+            PolicyKind::OttlCondition => {
+                meets(self.block(&self.ottl_condition)?.condition(name)?, false)
+            }
+            PolicyKind::And | PolicyKind::Not | PolicyKind::Drop | PolicyKind::Composite => {
                 return Err(format!("policy {name:?} cannot be of type {kind:?} here"));
             }
         })
     }
 }
 
-impl Latency {
-    fn build(&self) -> policies::Policy {
-        policies::Policy::Latency {
+impl LatencyBlock {
+    fn build(&self) -> policies::SamplingPolicy {
+        policies::SamplingPolicy::Latency {
             above: self.threshold_ms,
             up_to: Some(self.upper_threshold_ms).filter(|most| *most != 0),
         }
     }
 }
 
-impl Probabilistic {
-    fn build(&self) -> policies::Policy {
-        policies::Policy::probabilistic(&self.hash_salt, self.sampling_percentage)
+impl ProbabilisticBlock {
+    fn build(&self) -> policies::SamplingPolicy {
+        policies::SamplingPolicy::probabilistic(&self.hash_salt, self.sampling_percentage)
     }
 }
 
 impl SpanCount {
-    fn build(&self) -> policies::Policy {
-        policies::Policy::SpanCount {
+    fn build(&self) -> policies::SamplingPolicy {
+        policies::SamplingPolicy::SpanCount {
             least: self.min_spans,
             most: Some(self.max_spans).filter(|most| *most != 0),
         }
@@ -628,16 +645,16 @@ impl SpanCount {
 }
 
 impl BooleanAttribute {
-    fn condition(&self) -> Condition {
+    fn condition(&self) -> SpanCondition {
         let (key, value) = (self.key.clone(), self.value);
-        Condition::Truth { key, value }
+        SpanCondition::Truth { key, value }
     }
 }
 
 impl TraceState {
-    fn condition(&self) -> Condition {
+    fn condition(&self) -> SpanCondition {
         let values = self.values.iter().filter(|value| !value.is_empty());
-        Condition::TraceState {
+        SpanCondition::TraceState {
             key: self.key.clone(),
             values: values.cloned().collect(),
         }

@@ -3,15 +3,15 @@
 
 use std::{borrow::Cow, collections::HashSet, sync::Arc};
 
-use ottl::{Client, EvalError, Filter};
+use ottl::{ClientInfo, ConditionFilter, EvalError};
 use protos::{AttributeValue, Resource, Span};
 use regex::Regex;
 
-use super::super::super::{failures::RateLimitedLog, statements::note};
+use super::super::super::{rate_limited_log::RateLimitedLog, statements::report_failures};
 
 /// A condition that holds for a trace if any of its spans or resources meets it.
 #[derive(Clone, Debug)]
-pub(super) enum Condition {
+pub(super) enum SpanCondition {
     /// A resource or span has a matching string attribute.
     Text { key: String, wanted: StringMatcher },
     /// A resource or span has an integer attribute in this inclusive range.
@@ -35,7 +35,7 @@ pub(super) enum Condition {
 #[derive(Debug)]
 pub(super) struct OttlConditions {
     pub(super) policy: String,
-    pub(super) filter: Filter,
+    pub(super) filter: ConditionFilter,
     pub(super) failures: RateLimitedLog,
 }
 
@@ -78,9 +78,9 @@ const TRACE_STATE_MEMBERS_MAX: usize = 32;
 impl OttlConditions {
     fn find(&self, body: &[u8]) -> Vec<bool> {
         let mut report = |text: &str, failure: &EvalError| {
-            note(&self.failures, &self.policy, text, failure);
+            report_failures(&self.failures, &self.policy, text, failure);
         };
-        let found = self.filter.find(body, &Client::default(), &mut report);
+        let found = self.filter.find(body, &ClientInfo::default(), &mut report);
         // The filter ignores errors, so this cannot fail.
         found.unwrap_or_default()
     }
@@ -95,7 +95,7 @@ impl StringMatcher {
     }
 }
 
-impl Condition {
+impl SpanCondition {
     fn holds_for_resource(&self, resource: Resource<'_>) -> bool {
         let value = |key: &str| resource.attribute(key);
         match self {
@@ -168,7 +168,7 @@ fn member<'a>(state: &'a str, key: &str) -> Option<&'a str> {
 
 /// The conditions of all of a component's policies.
 #[derive(Clone, Debug)]
-pub(super) struct Conditions(Vec<Condition>);
+pub(super) struct PolicyConditions(Vec<SpanCondition>);
 
 /// A bit set of the conditions that hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -187,13 +187,13 @@ impl ConditionBits {
     }
 }
 
-impl Conditions {
+impl PolicyConditions {
     pub(super) const fn new() -> Self {
         Self(Vec::new())
     }
 
     /// Adds a condition and returns its index.
-    pub(super) fn add(&mut self, condition: Condition) -> usize {
+    pub(super) fn add(&mut self, condition: SpanCondition) -> usize {
         self.0.push(condition);
         self.0.len() - 1
     }
@@ -207,7 +207,7 @@ impl Conditions {
     pub(super) fn find(&self, body: &[u8]) -> OttlResults {
         let conditions = self.0.iter().enumerate();
         let found = conditions.filter_map(|(number, condition)| match condition {
-            Condition::Ottl(conditions) => Some((number, conditions.find(body))),
+            SpanCondition::Ottl(conditions) => Some((number, conditions.find(body))),
             _ => None,
         });
         OttlResults(found.collect())
@@ -268,9 +268,9 @@ mod tests {
 
     #[test]
     fn supports_more_than_64_conditions() {
-        let mut conditions = Conditions::new();
+        let mut conditions = PolicyConditions::new();
         for code in 0..70 {
-            conditions.add(Condition::Status(vec![code]));
+            conditions.add(SpanCondition::Status(vec![code]));
         }
         let mut known = conditions.none();
         // Status { code: 1 }

@@ -40,7 +40,7 @@ pub(super) enum JournalError {
 }
 
 #[derive(Debug)]
-pub(super) struct Journal {
+pub(super) struct DecisionJournal {
     log: wal::Wal,
     queue: wal::Queue,
     /// Distinguishes this journal's pages from those of an adopted WAL, whose positions are
@@ -52,7 +52,7 @@ pub(super) struct Journal {
     is_resumed: bool,
     /// Provides the positions of written pages.
     reader: wal::Reader,
-    pages: VecDeque<Page>,
+    pages: VecDeque<JournalPage>,
     /// The number of decisions in all pages.
     decisions: usize,
     /// The number of decisions to retain for late spans.
@@ -61,14 +61,14 @@ pub(super) struct Journal {
 
 /// The in-memory summary of a page.
 #[derive(Clone, Copy, Debug)]
-struct Page {
+struct JournalPage {
     position: wal::Position,
     /// The last span record read when the page was written.
     read: wal::Position,
     decisions: usize,
 }
 
-impl Journal {
+impl DecisionJournal {
     /// Opens a journal and recovers its decisions.
     ///
     /// # Errors
@@ -131,7 +131,7 @@ impl Journal {
 
     fn add(&mut self, position: wal::Position, read: wal::Position, decisions: usize) {
         self.decisions += decisions;
-        self.pages.push_back(Page {
+        self.pages.push_back(JournalPage {
             position,
             read,
             decisions,
@@ -229,7 +229,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         for (run_number, expected) in [(0, 0), (1, 3), (2, 3)] {
             let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
-            let opened = Journal::open(&log, "journal/x:".to_owned(), 2).await;
+            let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
             let (mut journal, recovered) = opened.unwrap();
             assert_eq!(recovered.decisions.len(), expected, "run {run_number}");
             if run_number == 0 {
@@ -252,7 +252,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let open = async || {
-            Journal::open(&log, "journal/x:".to_owned(), 2)
+            DecisionJournal::open(&log, "journal/x:".to_owned(), 2)
                 .await
                 .unwrap()
         };
@@ -276,7 +276,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         for run_number in 0..2 {
             let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
-            let opened = Journal::open(&log, "journal/x:".to_owned(), 2).await;
+            let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
             let (mut journal, recovered) = opened.unwrap();
             if run_number == 0 {
                 journal.note(at(10), &[(id(1), true)]).await.unwrap();
@@ -297,7 +297,7 @@ mod tests {
     async fn trim_keeps_needed_pages_and_enough_decisions() {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
-        let opened = Journal::open(&log, "journal/x:".to_owned(), 2).await;
+        let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
         let (mut journal, _) = opened.unwrap();
         for number in 1..=6 {
             journal

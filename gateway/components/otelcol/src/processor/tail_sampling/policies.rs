@@ -54,7 +54,7 @@ impl PolicyResult {
 
 /// One policy.
 #[derive(Clone, Debug)]
-pub(super) enum Policy {
+pub(super) enum SamplingPolicy {
     /// Every trace.
     Always,
     /// Traces whose duration in milliseconds is greater than `above` and at most `up_to`.
@@ -76,7 +76,7 @@ pub(super) enum Policy {
     /// Drops the traces that all of these sample.
     Drop(Vec<Self>),
     /// Divides a span rate among sub-policies.
-    Composite(Composite),
+    Composite(CompositeSampler),
 }
 
 /// A token bucket.
@@ -90,17 +90,17 @@ pub(super) struct TokenBucket {
 
 /// Ordered sub-policies, each with a span allocation per second.
 #[derive(Clone, Debug)]
-pub(super) struct Composite {
+pub(super) struct CompositeSampler {
     pub(super) spans_max: u64,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<AllocatedPolicy>,
     /// The start of the current second.
     pub(super) since: Option<Instant>,
 }
 
 /// A sub-policy and its allocation.
 #[derive(Clone, Debug)]
-pub(super) struct Part {
-    pub(super) policy: Policy,
+pub(super) struct AllocatedPolicy {
+    pub(super) policy: SamplingPolicy,
     pub(super) spans_max: u64,
     /// Spans sampled in the current second.
     pub(super) spans: u64,
@@ -111,7 +111,7 @@ pub(super) struct Part {
 /// The Collector's default salt.
 const DEFAULT_SALT: &str = "default-hash-seed";
 
-impl Policy {
+impl SamplingPolicy {
     /// Creates a policy that selects the same traces wherever the salt is the same.
     pub(super) fn probabilistic(salt: &str, percentage: f64) -> Self {
         let salt = match salt {
@@ -163,8 +163,14 @@ impl Policy {
 
 /// Whether all policies sample a trace. Evaluation short-circuits, so later policies spend no
 /// tokens.
-fn all_sample(policies: &mut [Policy], id: &TraceId, summary: &TraceSummary, now: Instant) -> bool {
-    let samples = |policy: &mut Policy| policy.answer(id, summary, now) == PolicyResult::Sampled;
+fn all_sample(
+    policies: &mut [SamplingPolicy],
+    id: &TraceId,
+    summary: &TraceSummary,
+    now: Instant,
+) -> bool {
+    let samples =
+        |policy: &mut SamplingPolicy| policy.answer(id, summary, now) == PolicyResult::Sampled;
     policies.iter_mut().all(samples)
 }
 
@@ -204,7 +210,7 @@ impl TokenBucket {
     }
 }
 
-impl Composite {
+impl CompositeSampler {
     /// The first sub-policy that matches decides, based on its remaining allocation.
     fn samples(&mut self, id: &TraceId, summary: &TraceSummary, now: Instant) -> bool {
         let second = Duration::from_secs(1);
@@ -234,7 +240,7 @@ impl Composite {
 
 /// The decision for a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum SamplingVerdict {
     /// Sampled. Holds the index of the first policy that samples it.
     Sampled(usize),
     /// No policy samples it.
@@ -245,7 +251,7 @@ pub(super) enum Verdict {
 
 /// All policies of a component.
 #[derive(Clone, Debug)]
-pub(super) struct Policies {
+pub(super) struct SamplingPolicies {
     /// `drop` policies come first.
     list: Vec<NamedPolicy>,
     /// Whether evaluation stops at the first policy that samples.
@@ -256,14 +262,14 @@ pub(super) struct Policies {
 #[derive(Clone, Debug)]
 struct NamedPolicy {
     name: String,
-    policy: Policy,
+    policy: SamplingPolicy,
     /// The count of each result since the last metrics update.
     answers: [u64; PolicyResult::ALL.len()],
 }
 
-impl Policies {
+impl SamplingPolicies {
     pub(super) fn new(
-        policies: impl IntoIterator<Item = (String, Policy)>,
+        policies: impl IntoIterator<Item = (String, SamplingPolicy)>,
         first_match: bool,
     ) -> Self {
         let named = |(name, policy)| NamedPolicy {
@@ -273,7 +279,7 @@ impl Policies {
         };
         let mut list: Vec<NamedPolicy> = policies.into_iter().map(named).collect();
         // The sort is stable, so the configured order is otherwise kept.
-        list.sort_by_key(|named| !matches!(named.policy, Policy::Drop(_)));
+        list.sort_by_key(|named| !matches!(named.policy, SamplingPolicy::Drop(_)));
         Self { list, first_match }
     }
 
@@ -290,15 +296,20 @@ impl Policies {
 
     /// Decides a trace. Without `first_match`, all policies are evaluated, so rate limits also
     /// count traces that other policies sample, as in the Collector.
-    pub(super) fn decide(&mut self, id: &TraceId, summary: &TraceSummary, now: Instant) -> Verdict {
-        let mut verdict = Verdict::NotSampled;
+    pub(super) fn decide(
+        &mut self,
+        id: &TraceId,
+        summary: &TraceSummary,
+        now: Instant,
+    ) -> SamplingVerdict {
+        let mut verdict = SamplingVerdict::NotSampled;
         for (number, named) in self.list.iter_mut().enumerate() {
             let answer = named.policy.answer(id, summary, now);
             named.answers[answer as usize] += 1;
             match answer {
-                PolicyResult::Dropped => return Verdict::Dropped(number),
-                PolicyResult::Sampled if verdict == Verdict::NotSampled => {
-                    verdict = Verdict::Sampled(number);
+                PolicyResult::Dropped => return SamplingVerdict::Dropped(number),
+                PolicyResult::Sampled if verdict == SamplingVerdict::NotSampled => {
+                    verdict = SamplingVerdict::Sampled(number);
                 }
                 _ => continue,
             }

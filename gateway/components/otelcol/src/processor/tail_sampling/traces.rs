@@ -19,7 +19,7 @@ use protos::Span;
 use tokio::time::Instant;
 
 use super::{
-    conditions::{ConditionBits, Conditions},
+    conditions::{ConditionBits, PolicyConditions},
     policies::TraceSummary,
     recent::RecentCache,
 };
@@ -29,8 +29,8 @@ const HEADER_BYTES: usize = 3;
 
 /// The settings for tracking and deciding traces.
 #[derive(Clone, Debug)]
-pub(super) struct Rules {
-    pub(super) conditions: Conditions,
+pub(super) struct DecisionSettings {
+    pub(super) conditions: PolicyConditions,
     /// Time from the first span to the decision.
     pub(super) wait: Duration,
     /// Time from the root span to the decision, if that is sooner.
@@ -62,7 +62,7 @@ pub(super) enum SpanOutcome {
 
 /// A trace with spans that wait for a decision or for forwarding.
 #[derive(Debug)]
-pub(super) struct Trace {
+pub(super) struct PendingTrace {
     pub(super) summary: TraceSummary,
     /// The outcome, if it was determined earlier or without the policies.
     pub(super) end: Option<SpanOutcome>,
@@ -76,7 +76,7 @@ pub(super) struct Trace {
 
 /// An unacknowledged WAL record.
 #[derive(Debug)]
-pub(super) struct Record {
+pub(super) struct PendingRecord {
     pub(super) position: wal::Position,
     pub(super) bytes: usize,
     /// The number of spans without an outcome.
@@ -87,7 +87,7 @@ pub(super) struct Record {
 
 /// The reason for a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reason {
+pub(super) enum DecisionReason {
     /// The first policy that sampled or dropped the trace.
     Policy(u16),
     /// No policy samples it.
@@ -104,7 +104,7 @@ pub(super) enum TraceStatus {
     /// Undecided, with the number of spans and the remaining wait.
     Waits { spans: u32, left: Duration },
     /// Whether it is sampled, and why.
-    Decided(bool, Reason),
+    Decided(bool, DecisionReason),
 }
 
 /// Trace IDs, each with whether it is sampled.
@@ -123,18 +123,18 @@ pub(super) struct RecoveredDecisions {
 
 /// The traces of one tenant.
 #[derive(Debug)]
-pub(super) struct Traces {
-    rules: Rules,
+pub(super) struct TraceTable {
+    rules: DecisionSettings,
     /// The time from which `due` counts seconds.
     began: Instant,
-    open: HashMap<TraceId, Trace>,
+    open: HashMap<TraceId, PendingTrace>,
     /// Trace IDs by the second in which they are due. A trace that was moved earlier appears twice.
     due: BTreeMap<u64, Vec<TraceId>>,
-    sampled: RecentCache<TraceId, Reason>,
-    not_sampled: RecentCache<TraceId, Reason>,
+    sampled: RecentCache<TraceId, DecisionReason>,
+    not_sampled: RecentCache<TraceId, DecisionReason>,
     recovered: RecoveredDecisions,
     /// Records in WAL order. Acknowledged ones are `None`.
-    records: VecDeque<Option<Record>>,
+    records: VecDeque<Option<PendingRecord>>,
     /// The number of the first record.
     first: u32,
     /// The number of scopes seen.
@@ -143,9 +143,13 @@ pub(super) struct Traces {
 
 // === impl Traces ===
 
-impl Traces {
+impl TraceTable {
     /// Creates a tracker with the recovered decisions.
-    pub(super) fn new(rules: Rules, mut recovered: RecoveredDecisions, now: Instant) -> Self {
+    pub(super) fn new(
+        rules: DecisionSettings,
+        mut recovered: RecoveredDecisions,
+        now: Instant,
+    ) -> Self {
         let mut traces = Self {
             sampled: RecentCache::new(rules.sampled_max),
             not_sampled: RecentCache::new(rules.not_sampled_max),
@@ -159,7 +163,7 @@ impl Traces {
             scopes: 0,
         };
         for (id, is_sampled) in std::mem::take(&mut recovered.decisions) {
-            traces.remember(id, is_sampled, Reason::Unknown);
+            traces.remember(id, is_sampled, DecisionReason::Unknown);
         }
         traces.recovered = recovered;
         traces
@@ -182,10 +186,10 @@ impl Traces {
         position: wal::Position,
         body: &[u8],
         now: Instant,
-    ) -> Option<Record> {
+    ) -> Option<PendingRecord> {
         let number = self.first.wrapping_add(self.records.len() as u32);
         let seconds = now.saturating_duration_since(self.began);
-        let mut record = Record {
+        let mut record = PendingRecord {
             position,
             bytes: body.len(),
             left: 0,
@@ -251,7 +255,7 @@ impl Traces {
                 second_after(seconds + rules.wait)
             };
             due.entry(at).or_default().push(id);
-            Trace::new(
+            PendingTrace::new(
                 &rules.conditions,
                 follows.then_some(SpanOutcome::Forwarded),
                 at,
@@ -286,7 +290,7 @@ impl Traces {
     }
 
     /// Removes and returns the traces that are due.
-    pub(super) fn due(&mut self, now: Instant) -> Vec<(TraceId, Trace)> {
+    pub(super) fn due(&mut self, now: Instant) -> Vec<(TraceId, PendingTrace)> {
         let second = now.saturating_duration_since(self.began).as_secs();
         let later = self.due.split_off(&(second + 1));
         let mut traces = Vec::new();
@@ -325,19 +329,22 @@ impl Traces {
     }
 
     /// Removes and returns the undecided traces that another node should decide.
-    pub(super) fn leaving(&mut self, leaves: impl Fn(&TraceId) -> bool) -> Vec<(TraceId, Trace)> {
-        let leaving = |id: &TraceId, trace: &mut Trace| trace.end.is_none() && leaves(id);
+    pub(super) fn leaving(
+        &mut self,
+        leaves: impl Fn(&TraceId) -> bool,
+    ) -> Vec<(TraceId, PendingTrace)> {
+        let leaving = |id: &TraceId, trace: &mut PendingTrace| trace.end.is_none() && leaves(id);
         self.open.extract_if(leaving).collect()
     }
 
     /// Reinserts a removed trace with its original due time.
-    pub(super) fn put_back(&mut self, id: TraceId, trace: Trace) {
+    pub(super) fn put_back(&mut self, id: TraceId, trace: PendingTrace) {
         self.due.entry(trace.due).or_default().push(id);
         self.open.insert(id, trace);
     }
 
     /// Caches a decision for late spans.
-    pub(super) fn remember(&mut self, id: TraceId, is_sampled: bool, reason: Reason) {
+    pub(super) fn remember(&mut self, id: TraceId, is_sampled: bool, reason: DecisionReason) {
         if is_sampled {
             self.sampled.add(id, reason)
         } else {
@@ -361,13 +368,18 @@ impl Traces {
     }
 
     /// Looks up an unacknowledged record.
-    pub(super) fn record(&self, number: u32) -> Option<&Record> {
+    pub(super) fn record(&self, number: u32) -> Option<&PendingRecord> {
         self.records.get(self.index(number))?.as_ref()
     }
 
     /// Records the outcome for some of a record's spans. Returns the record once it can be
     /// acknowledged.
-    pub(super) fn end(&mut self, number: u32, spans: u32, end: SpanOutcome) -> Option<Record> {
+    pub(super) fn end(
+        &mut self,
+        number: u32,
+        spans: u32,
+        end: SpanOutcome,
+    ) -> Option<PendingRecord> {
         let index = self.index(number);
         let place = self.records.get_mut(index)?;
         let record = place.as_mut()?;
@@ -390,8 +402,8 @@ impl Traces {
 
 // === impl Trace ===
 
-impl Trace {
-    fn new(conditions: &Conditions, end: Option<SpanOutcome>, due: u64) -> Self {
+impl PendingTrace {
+    fn new(conditions: &PolicyConditions, end: Option<SpanOutcome>, due: u64) -> Self {
         let summary = TraceSummary {
             answers: conditions.none(),
             ..TraceSummary::default()
@@ -423,7 +435,7 @@ impl Trace {
 
 // === impl Record ===
 
-impl Record {
+impl PendingRecord {
     fn end(&mut self, spans: u32, end: SpanOutcome) {
         self.left -= spans;
         if end == SpanOutcome::Forwarded {

@@ -16,10 +16,10 @@ use engine::{
     cluster::Owners,
     delivery::{Intake, batch_of},
     graph::ComponentContext,
-    trail::{Decision, Question, TraceId, trace_id},
+    trail::{SamplerQuery, SamplingDecision, TraceId, trace_id},
 };
 use futures::{StreamExt, stream};
-use protos::{Grain, Part, Signal, Span};
+use protos::{Grain, Signal, Span, SplitPart};
 use ring::RingKey;
 use tokio::{
     sync::watch,
@@ -28,10 +28,13 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    journal::Journal,
-    meters::SamplingMetrics,
-    policies::{Policies, Verdict},
-    traces::{Decisions, Reason, Record, Rules, SpanOutcome, Trace, TraceStatus, Traces},
+    journal::DecisionJournal,
+    metrics::SamplingMetrics,
+    policies::{SamplingPolicies, SamplingVerdict},
+    traces::{
+        DecisionReason, DecisionSettings, Decisions, PendingRecord, PendingTrace, SpanOutcome,
+        TraceStatus, TraceTable,
+    },
 };
 use crate::sharing::Sharing;
 
@@ -65,9 +68,9 @@ pub(super) struct SharedState {
     /// Where to send the spans of sampled traces.
     pub(super) output: Arc<dyn Consumer>,
     pub(super) sharing: Option<Sharing>,
-    pub(super) rules: Rules,
+    pub(super) rules: DecisionSettings,
     /// Shared by all tenants, so that rate limits apply to the whole component.
-    pub(super) policies: Mutex<Policies>,
+    pub(super) policies: Mutex<SamplingPolicies>,
     /// The ledger reason for each policy, by index.
     pub(super) drop_reasons: Vec<String>,
     pub(super) meters: SamplingMetrics,
@@ -83,26 +86,26 @@ pub(super) struct SharedState {
 }
 
 /// The worker was cancelled.
-struct Stopped;
+struct WorkerStopped;
 
-pub(super) struct Worker {
+pub(super) struct SamplingWorker {
     common: Arc<SharedState>,
     key: QueueKey,
     queue: wal::Queue,
-    traces: Traces,
-    journal: Journal,
+    traces: TraceTable,
+    journal: DecisionJournal,
     /// The last record that was read.
     read: wal::Position,
     /// Whether spans were forwarded since the last journal page.
     carried_out: bool,
     /// This tenant's contribution to `SharedState::open`.
     counted: usize,
-    rebalance: Option<Rebalance>,
+    rebalance: Option<RebalanceTracker>,
     stop: CancellationToken,
 }
 
 /// Tracks when traces need to be handed off to other nodes.
-struct Rebalance {
+struct RebalanceTracker {
     sharing: Sharing,
     owners: watch::Receiver<Arc<Owners>>,
     /// The end of the current handoff period.
@@ -127,7 +130,7 @@ struct SpanBatch {
 }
 
 /// The destination of spans.
-enum Destination {
+enum SpanDestination {
     /// The component's output, regardless of the destination index.
     On,
     /// The cluster member at the destination index.
@@ -135,7 +138,7 @@ enum Destination {
 }
 
 /// Spans that could not be delivered.
-struct Failure {
+struct ForwardFailure {
     to: u64,
     records: Vec<u32>,
     /// Their outcome, or `None` if they stay pending on this node.
@@ -147,7 +150,7 @@ const NO_DESTINATION: u64 = u64::MAX;
 
 // === impl Worker ===
 
-impl Worker {
+impl SamplingWorker {
     /// Creates a worker and recovers its journal.
     ///
     /// # Errors
@@ -164,13 +167,13 @@ impl Worker {
             key.journal_name(common.ctx.id()),
         );
         let keep = rules.sampled_max + rules.not_sampled_max;
-        let (journal, recovered) = Journal::open(log, name, keep)
+        let (journal, recovered) = DecisionJournal::open(log, name, keep)
             .await
             .map_err(|error| error.to_string())?;
         let rebalance = common.sharing.clone().map(|sharing| {
             let mut owners = sharing.owners();
             owners.mark_changed();
-            Rebalance {
+            RebalanceTracker {
                 sharing,
                 owners,
                 until: None,
@@ -179,7 +182,7 @@ impl Worker {
             }
         });
         Ok(Self {
-            traces: Traces::new(rules, recovered, Instant::now()),
+            traces: TraceTable::new(rules, recovered, Instant::now()),
             common,
             key,
             queue,
@@ -208,7 +211,7 @@ impl Worker {
         loop {
             let ended = tokio::select! {
                 biased;
-                () = stop.cancelled() => Err(Stopped),
+                () = stop.cancelled() => Err(WorkerStopped),
                 _ = ticks.tick() => self.round().await,
                 Some(question) = questions.recv() => {
                     self.answer(question);
@@ -216,7 +219,7 @@ impl Worker {
                 }
                 Ok(()) = overflow.changed() => self.handle_overflow().await,
                 entry = reader.next(), if !self.is_blocked() => {
-                    self.take(&entry.map_err(|error| error.to_string())?)?;
+                    self.process_entry(&entry.map_err(|error| error.to_string())?)?;
                     if self.common.is_overflowing() {
                         self.common.overflow.send_replace(());
                     }
@@ -235,7 +238,7 @@ impl Worker {
     }
 
     /// Responds to a query about a trace.
-    fn answer(&self, question: Question) {
+    fn answer(&self, question: SamplerQuery) {
         let trace_status = self.traces.trace_status(&question.trace, Instant::now());
         // The caller may have stopped waiting.
         let _ = question
@@ -244,7 +247,7 @@ impl Worker {
     }
 
     /// Indexes the spans of a record.
-    fn take(&mut self, entry: &wal::Entry) -> Result<(), String> {
+    fn process_entry(&mut self, entry: &wal::Entry) -> Result<(), String> {
         let batch = batch_of(&self.key, &entry.record)?;
         let body = batch.payload.otlp().and_then(|otlp| {
             let body = otlp.bytes();
@@ -265,7 +268,7 @@ impl Worker {
 
     /// Decides the oldest traces early if there are too many and this tenant has more than an equal
     /// share of them. A flood from one tenant therefore never shortens the wait of a quiet one.
-    async fn handle_overflow(&mut self) -> Result<(), Stopped> {
+    async fn handle_overflow(&mut self) -> Result<(), WorkerStopped> {
         let common = &self.common;
         let share = common.open_max / common.tenants.load(Ordering::Relaxed).max(1);
         if !common.is_overflowing() || self.traces.len() <= share {
@@ -279,7 +282,7 @@ impl Worker {
     }
 
     /// Decides the due traces and forwards the sampled ones.
-    async fn round(&mut self) -> Result<(), Stopped> {
+    async fn round(&mut self) -> Result<(), WorkerStopped> {
         self.hand_off().await?;
         let due = self.traces.due(Instant::now());
         if !due.is_empty() || self.carried_out {
@@ -291,7 +294,7 @@ impl Worker {
         Ok(())
     }
 
-    async fn decide(&mut self, due: Vec<(TraceId, Trace)>) -> Result<(), Stopped> {
+    async fn decide(&mut self, due: Vec<(TraceId, PendingTrace)>) -> Result<(), WorkerStopped> {
         let (ended, decisions, reasons) = self.evaluate(due);
         // Continue on failure: the only risk is a second decision on part of a trace after a crash.
         if let Err(error) = self.journal.note(self.read, &decisions).await {
@@ -303,7 +306,7 @@ impl Worker {
             .filter(|(.., end)| *end == SpanOutcome::Forwarded);
         let sampled: Vec<_> = sampled.map(|(id, trace, _)| (*id, 0, trace)).collect();
         self.carried_out = false;
-        let failures = self.carry(&sampled, &Destination::On).await?;
+        let failures = self.carry(&sampled, &SpanDestination::On).await?;
         self.carried_out = !sampled.is_empty();
         let failed = ends(&failures);
         for (_, trace, end) in &ended {
@@ -318,8 +321,12 @@ impl Worker {
     /// Returns each trace's outcome, and the new decisions with their reasons.
     fn evaluate(
         &self,
-        due: Vec<(TraceId, Trace)>,
-    ) -> (Vec<(TraceId, Trace, SpanOutcome)>, Decisions, Vec<Reason>) {
+        due: Vec<(TraceId, PendingTrace)>,
+    ) -> (
+        Vec<(TraceId, PendingTrace, SpanOutcome)>,
+        Decisions,
+        Vec<DecisionReason>,
+    ) {
         let now = Instant::now();
         let mut policies = self
             .common
@@ -327,15 +334,19 @@ impl Worker {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let (mut decisions, mut reasons) = (Decisions::new(), Vec::new());
-        let mut decide = |(id, trace): (TraceId, Trace)| {
-            let by = |policy| u16::try_from(policy).map_or(Reason::Unknown, Reason::Policy);
+        let mut decide = |(id, trace): (TraceId, PendingTrace)| {
+            let by = |policy| {
+                u16::try_from(policy).map_or(DecisionReason::Unknown, DecisionReason::Policy)
+            };
             let (end, reason) = match trace.end {
                 Some(SpanOutcome::Forwarded) => return (id, trace, SpanOutcome::Forwarded),
-                Some(end) => (end, Reason::TooLarge),
+                Some(end) => (end, DecisionReason::TooLarge),
                 None => match policies.decide(&id, &trace.summary, now) {
-                    Verdict::Sampled(policy) => (SpanOutcome::Forwarded, by(policy)),
-                    Verdict::NotSampled => (SpanOutcome::NotSampled, Reason::NoPolicy),
-                    Verdict::Dropped(policy) => (SpanOutcome::Dropped(policy), by(policy)),
+                    SamplingVerdict::Sampled(policy) => (SpanOutcome::Forwarded, by(policy)),
+                    SamplingVerdict::NotSampled => {
+                        (SpanOutcome::NotSampled, DecisionReason::NoPolicy)
+                    }
+                    SamplingVerdict::Dropped(policy) => (SpanOutcome::Dropped(policy), by(policy)),
                 },
             };
             reasons.push(reason);
@@ -351,9 +362,9 @@ impl Worker {
     /// Rereads the spans of `traces` and sends each to its destination index.
     async fn carry(
         &self,
-        traces: &[(TraceId, u64, &Trace)],
-        destination: &Destination,
-    ) -> Result<Vec<Failure>, Stopped> {
+        traces: &[(TraceId, u64, &PendingTrace)],
+        destination: &SpanDestination,
+    ) -> Result<Vec<ForwardFailure>, WorkerStopped> {
         let wanted: HashMap<TraceId, u64> = traces.iter().map(|(id, to, _)| (*id, *to)).collect();
         let wanted = Arc::new(wanted);
         let pieces = traces.iter().flat_map(|(.., trace)| &trace.pieces);
@@ -391,8 +402,8 @@ impl Worker {
         &self,
         records: BTreeMap<wal::Position, u32>,
         wanted: Arc<HashMap<TraceId, u64>>,
-        failures: &mut Vec<Failure>,
-    ) -> Result<Vec<SpanBatch>, Stopped> {
+        failures: &mut Vec<ForwardFailure>,
+    ) -> Result<Vec<SpanBatch>, WorkerStopped> {
         loop {
             let (queue, key) = (self.queue.clone(), self.key.clone());
             let (numbers, wanted) = (records.clone(), wanted.clone());
@@ -417,21 +428,21 @@ impl Worker {
     async fn deliver(
         &self,
         span_batch: SpanBatch,
-        destination: &Destination,
-    ) -> Result<Option<Failure>, Stopped> {
+        destination: &SpanDestination,
+    ) -> Result<Option<ForwardFailure>, WorkerStopped> {
         let (to, records) = (span_batch.to, span_batch.records);
         let body = protos::merge(&span_batch.bodies);
         let batch = Batch {
             context: span_batch.context,
             payload: Payload::Otlp(Otlp::plain(Signal::Traces, span_batch.spans, body)),
         };
-        if let Destination::Members(members) = destination {
+        if let SpanDestination::Members(members) = destination {
             let given = match (&self.common.sharing, members.get(to as usize)) {
                 (Some(sharing), Some(member)) => sharing.give(member, &batch).await.is_ok(),
                 _ => false,
             };
             let end = None;
-            return Ok((!given).then_some(Failure { to, records, end }));
+            return Ok((!given).then_some(ForwardFailure { to, records, end }));
         }
         let output = &*self.common.output;
         let mut has_waited = false;
@@ -446,7 +457,7 @@ impl Worker {
                 let component = self.common.ctx.id();
                 tracing::error!(%component, "dropping sampled spans after a permanent error: {refusal}");
                 let end = Some(SpanOutcome::Refused(refusal.reason));
-                return Ok(Some(Failure { to, records, end }));
+                return Ok(Some(ForwardFailure { to, records, end }));
             };
             if !std::mem::replace(&mut has_waited, true) {
                 let component = self.common.ctx.id();
@@ -456,17 +467,21 @@ impl Worker {
         }
     }
 
-    async fn pause(&self, duration: Duration) -> Result<(), Stopped> {
+    async fn pause(&self, duration: Duration) -> Result<(), WorkerStopped> {
         tokio::select! {
             () = sleep(duration) => Ok(()),
-            () = self.stop.cancelled() => Err(Stopped),
+            () = self.stop.cancelled() => Err(WorkerStopped),
         }
     }
 
     /// Hands undecided traces off to their current owners. Traces that fail to transfer stay here,
     /// and are decided here if they become due first.
-    async fn hand_off(&mut self) -> Result<(), Stopped> {
-        let Some(owners) = self.rebalance.as_mut().and_then(Rebalance::active_owners) else {
+    async fn hand_off(&mut self) -> Result<(), WorkerStopped> {
+        let Some(owners) = self
+            .rebalance
+            .as_mut()
+            .and_then(RebalanceTracker::active_owners)
+        else {
             return Ok(());
         };
         let Some((me, ring)) = owners.shared() else {
@@ -487,7 +502,7 @@ impl Worker {
             .iter()
             .map(|(id, trace)| (*id, to(id), trace))
             .collect();
-        let destination = Destination::Members(ring.members().to_vec());
+        let destination = SpanDestination::Members(ring.members().to_vec());
         let failures = self.carry(&traces, &destination).await?;
         let staying = failures.iter().filter(|failure| failure.end.is_none());
         let staying: HashSet<u64> = staying.map(|failure| failure.to).collect();
@@ -505,7 +520,12 @@ impl Worker {
 
     /// Records the outcome of a trace's spans. For forwarded spans, an entry in `failed` overrides
     /// it.
-    fn close(&mut self, trace: &Trace, end: SpanOutcome, failed: &HashMap<u32, SpanOutcome>) {
+    fn close(
+        &mut self,
+        trace: &PendingTrace,
+        end: SpanOutcome,
+        failed: &HashMap<u32, SpanOutcome>,
+    ) {
         for (record, spans) in &trace.pieces {
             let end = match end {
                 SpanOutcome::Forwarded => failed.get(record).copied().unwrap_or(end),
@@ -517,7 +537,7 @@ impl Worker {
     }
 
     /// Acknowledges a completed record.
-    fn settle(&self, record: Option<Record>) {
+    fn settle(&self, record: Option<PendingRecord>) {
         let Some(record) = record else {
             return;
         };
@@ -563,7 +583,7 @@ impl Worker {
     }
 }
 
-impl Rebalance {
+impl RebalanceTracker {
     /// Returns the current ownership if this node may hold other nodes' traces.
     fn active_owners(&mut self) -> Option<Arc<Owners>> {
         let now = Instant::now();
@@ -590,11 +610,11 @@ impl SharedState {
     }
 
     /// Describes the state of a trace for users.
-    fn describe(&self, trace_status: TraceStatus) -> Decision {
+    fn describe(&self, trace_status: TraceStatus) -> SamplingDecision {
         let (is_sampled, reason) = match trace_status {
             TraceStatus::Waits { spans, left } => {
                 let left = left.as_secs();
-                return Decision::Waits(format!(
+                return SamplingDecision::Waits(format!(
                     "holds {spans} of its spans and will decide in {left} s"
                 ));
             }
@@ -607,20 +627,22 @@ impl SharedState {
             name.unwrap_or_default().to_owned()
         };
         match (is_sampled, reason) {
-            (true, Reason::Policy(number)) => {
-                Decision::Kept(format!("sampled it by the policy {}", name(number)))
+            (true, DecisionReason::Policy(number)) => {
+                SamplingDecision::Kept(format!("sampled it by the policy {}", name(number)))
             }
-            (true, _) => Decision::Kept("sampled it".to_owned()),
-            (false, Reason::Policy(number)) => {
-                Decision::Dropped(format!("dropped it by the policy {}", name(number)))
+            (true, _) => SamplingDecision::Kept("sampled it".to_owned()),
+            (false, DecisionReason::Policy(number)) => {
+                SamplingDecision::Dropped(format!("dropped it by the policy {}", name(number)))
             }
-            (false, Reason::TooLarge) => Decision::Dropped(
+            (false, DecisionReason::TooLarge) => SamplingDecision::Dropped(
                 "did not sample it: it is larger than maximum_trace_size_bytes".to_owned(),
             ),
-            (false, Reason::NoPolicy) => {
-                Decision::Dropped("did not sample it: no policy matched".to_owned())
+            (false, DecisionReason::NoPolicy) => {
+                SamplingDecision::Dropped("did not sample it: no policy matched".to_owned())
             }
-            (false, Reason::Unknown) => Decision::Dropped("did not sample it".to_owned()),
+            (false, DecisionReason::Unknown) => {
+                SamplingDecision::Dropped("did not sample it".to_owned())
+            }
         }
     }
 
@@ -646,7 +668,7 @@ fn gather(
     key: &QueueKey,
     numbers: &BTreeMap<wal::Position, u32>,
     wanted: &HashMap<TraceId, u64>,
-) -> Result<(Vec<SpanBatch>, Option<Failure>), String> {
+) -> Result<(Vec<SpanBatch>, Option<ForwardFailure>), String> {
     let positions: Vec<_> = numbers.keys().copied().collect();
     let records = queue
         .read_again(&positions)
@@ -674,7 +696,7 @@ fn gather(
             add(&mut span_batches, &batch.context, number, part);
         }
     }
-    let damaged = (!missing.is_empty()).then(|| Failure {
+    let damaged = (!missing.is_empty()).then(|| ForwardFailure {
         to: NO_DESTINATION,
         records: missing.into_values().collect(),
         end: Some(SpanOutcome::Damaged),
@@ -683,7 +705,7 @@ fn gather(
 }
 
 /// Appends part of a record to the last compatible batch, or starts a new batch.
-fn add(span_batches: &mut Vec<SpanBatch>, context: &Context, record: u32, part: Part) {
+fn add(span_batches: &mut Vec<SpanBatch>, context: &Context, record: u32, part: SplitPart) {
     let bytes = part.body.len();
     let fits = |span_batch: &&mut SpanBatch| {
         span_batch.to == part.bucket
@@ -709,7 +731,7 @@ fn add(span_batches: &mut Vec<SpanBatch>, context: &Context, record: u32, part: 
 }
 
 /// Maps each record with undelivered spans to their outcome.
-fn ends(failures: &[Failure]) -> HashMap<u32, SpanOutcome> {
+fn ends(failures: &[ForwardFailure]) -> HashMap<u32, SpanOutcome> {
     let ends = failures
         .iter()
         .filter_map(|failure| Some((failure.end?, &failure.records)));

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{ArgumentError, blocks::http_client::HttpClientArguments};
 use engine::net::{
-    answer::{Answer, plain, refuse},
     client::Client,
+    response::{Answer, plain, refuse},
 };
 use http::{HeaderValue, Request, StatusCode, Uri, header, request::Parts};
 use http_body_util::Full;
@@ -22,18 +22,18 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Configures the handling of host metadata.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub(super) struct Intake {
+pub(super) struct IntakeBlock {
     /// Whether to refuse host metadata (`disable`) or forward it to Datadog (`proxy`).
     #[attr]
-    behavior: Behavior,
+    behavior: IntakeBehavior,
     /// Configures forwarding.
     #[block]
-    proxy: Option<Proxy>,
+    proxy: Option<ProxyBlock>,
 }
 
 /// The handling of host metadata.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Behavior {
+pub(super) enum IntakeBehavior {
     /// Refuses it.
     #[keyword("disable")]
     Disable,
@@ -44,15 +44,15 @@ pub(super) enum Behavior {
 
 /// Configures forwarding to Datadog.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Proxy {
+pub(super) struct ProxyBlock {
     /// Configures the Datadog API.
     #[block]
-    api: Api,
+    api: ApiBlock,
 }
 
 /// The Datadog API to forward to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Api {
+pub(super) struct ApiBlock {
     /// The API key, which replaces the agent's.
     #[attr]
     key: Secret,
@@ -67,27 +67,27 @@ pub(super) struct Api {
     fail_on_invalid_key: bool,
 }
 
-impl Intake {
+impl IntakeBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         match (self.behavior, &self.proxy) {
-            (Behavior::Proxy, None) => {
+            (IntakeBehavior::Proxy, None) => {
                 let reason = "a proxy block with an api block is required to forward requests";
                 Err(ArgumentError::new("behavior", reason))
             }
-            (Behavior::Proxy, Some(proxy)) => {
+            (IntakeBehavior::Proxy, Some(proxy)) => {
                 let known = proxy.api.request(Bytes::new()).map(drop);
                 known.map_err(|error| {
                     ArgumentError::new("proxy", format!("cannot be used: {error}"))
                 })
             }
-            (Behavior::Disable, _) => Ok(()),
+            (IntakeBehavior::Disable, _) => Ok(()),
         }
     }
 
     /// Returns the forwarder, if `behavior` is `proxy`.
-    pub(super) fn forwarding(&self) -> Option<Forwarding> {
+    pub(super) fn forwarding(&self) -> Option<IntakeForwarder> {
         let proxy = self.proxy.as_ref()?;
-        (self.behavior == Behavior::Proxy).then(|| Forwarding {
+        (self.behavior == IntakeBehavior::Proxy).then(|| IntakeForwarder {
             api: proxy.api.clone(),
             client: HttpClientArguments::default()
                 .plain_client()
@@ -96,7 +96,7 @@ impl Intake {
     }
 }
 
-impl Api {
+impl ApiBlock {
     fn request(&self, body: Bytes) -> Result<Request<Full<Bytes>>, String> {
         let uri = format!("https://api.{}/intake/", self.site);
         let uri: Uri = uri.parse().map_err(|error| format!("site: {error}"))?;
@@ -112,12 +112,12 @@ impl Api {
 }
 
 /// Forwards requests to Datadog.
-pub(super) struct Forwarding {
-    api: Api,
+pub(super) struct IntakeForwarder {
+    api: ApiBlock,
     client: Result<Client, String>,
 }
 
-impl Forwarding {
+impl IntakeForwarder {
     /// Forwards a request, and returns Datadog's response.
     pub(super) async fn forward(
         &self,
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn configured_key_replaces_the_agent_key() {
-        let intake: Intake = decode(
+        let intake: IntakeBlock = decode(
             "behavior = \"proxy\"\nproxy { api { key = \"own\"\nsite = \"datadoghq.eu\" } }",
         )
         .unwrap();
@@ -192,11 +192,11 @@ mod tests {
                 "site: ",
             ),
         ] {
-            let wrong = decode::<Intake>(arguments).unwrap_err();
+            let wrong = decode::<IntakeBlock>(arguments).unwrap_err();
             assert!(wrong.contains(expected), "{arguments}: {wrong}");
         }
         assert!(
-            decode::<Intake>("behavior = \"disable\"")
+            decode::<IntakeBlock>("behavior = \"disable\"")
                 .unwrap()
                 .forwarding()
                 .is_none()

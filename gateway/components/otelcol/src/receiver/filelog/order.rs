@@ -81,21 +81,21 @@ pub(super) enum SortType {
 }
 
 /// Compiled ordering criteria.
-pub(super) struct Order {
+pub(super) struct FileOrder {
     regex: Option<Regex>,
-    group: Option<Group>,
+    group: Option<FileGroup>,
     most: usize,
-    sorts: Vec<(Sort, bool)>,
+    sorts: Vec<(SortRule, bool)>,
 }
 
-enum Group {
+enum FileGroup {
     /// By this named group of `regex`.
     Named(String),
     /// By the first group of a separate expression.
     Other(Regex),
 }
 
-enum Sort {
+enum SortRule {
     Numeric(String),
     Lexicographic(String),
     Timestamp(String, TimeFormat, TimeZone),
@@ -103,7 +103,7 @@ enum Sort {
 }
 
 #[derive(Clone, Debug, PartialEq, PartialOrd)]
-enum Key {
+enum SortKey {
     Number(i64),
     Text(String),
     Time(SystemTime),
@@ -119,7 +119,7 @@ impl OrderingCriteria {
             .map_err(|why| ArgumentError::new("sort_by", why))
     }
 
-    pub(super) fn order(&self) -> Result<Order, OrderError> {
+    pub(super) fn order(&self) -> Result<FileOrder, OrderError> {
         let regex = match self.regex.as_str() {
             "" => None,
             source => Some(search(source)?),
@@ -137,23 +137,23 @@ impl OrderingCriteria {
                 return Err(OrderError::UnknownGroup(key));
             }
             let made = match sort.sort_type {
-                SortType::Numeric => Sort::Numeric(key),
-                SortType::Lexicographic => Sort::Lexicographic(key),
-                SortType::Modified => Sort::Modified,
+                SortType::Numeric => SortRule::Numeric(key),
+                SortType::Lexicographic => SortRule::Lexicographic(key),
+                SortType::Modified => SortRule::Modified,
                 SortType::Timestamp => {
                     let zone = TimeZone::get(&sort.location)
                         .map_err(|_| OrderError::Location(sort.location.clone()))?;
-                    Sort::Timestamp(key, TimeFormat::new(&sort.layout)?, zone)
+                    SortRule::Timestamp(key, TimeFormat::new(&sort.layout)?, zone)
                 }
             };
             Ok((made, sort.ascending))
         });
         let group = match self.group_by.as_str() {
             "" => None,
-            name if names.contains(&name) => Some(Group::Named(name.to_owned())),
-            source => Some(Group::Other(search(source)?)),
+            name if names.contains(&name) => Some(FileGroup::Named(name.to_owned())),
+            source => Some(FileGroup::Other(search(source)?)),
         };
-        Ok(Order {
+        Ok(FileOrder {
             sorts: sorts.collect::<Result<_, _>>()?,
             group,
             // As in the Collector, 0 means 1.
@@ -163,12 +163,12 @@ impl OrderingCriteria {
     }
 }
 
-impl Order {
+impl FileOrder {
     /// Returns the first paths of each group.
     pub(super) fn choose(&self, paths: Vec<String>) -> Vec<String> {
-        let mut groups: BTreeMap<String, Vec<(Vec<Key>, String)>> = BTreeMap::new();
+        let mut groups: BTreeMap<String, Vec<(Vec<SortKey>, String)>> = BTreeMap::new();
         for path in paths {
-            let keys: Option<Vec<Key>> = self
+            let keys: Option<Vec<SortKey>> = self
                 .sorts
                 .iter()
                 .map(|(sort, _)| self.key(sort, &path))
@@ -205,8 +205,8 @@ impl Order {
     fn group(&self, path: &str) -> String {
         let found = match &self.group {
             None => None,
-            Some(Group::Named(name)) => self.part(name, path),
-            Some(Group::Other(regex)) => {
+            Some(FileGroup::Named(name)) => self.part(name, path),
+            Some(FileGroup::Other(regex)) => {
                 let found = regex.captures(path);
                 found.and_then(|found| Some(found.get(1)?.as_str()))
             }
@@ -214,14 +214,14 @@ impl Order {
         found.unwrap_or_default().to_owned()
     }
 
-    fn key(&self, sort: &Sort, path: &str) -> Option<Key> {
+    fn key(&self, sort: &SortRule, path: &str) -> Option<SortKey> {
         Some(match sort {
-            Sort::Numeric(name) => Key::Number(self.part(name, path)?.parse().ok()?),
-            Sort::Lexicographic(name) => Key::Text(self.part(name, path)?.to_owned()),
-            Sort::Timestamp(name, format, zone) => {
-                Key::Number(format.nanoseconds(self.part(name, path)?, zone).ok()?)
+            SortRule::Numeric(name) => SortKey::Number(self.part(name, path)?.parse().ok()?),
+            SortRule::Lexicographic(name) => SortKey::Text(self.part(name, path)?.to_owned()),
+            SortRule::Timestamp(name, format, zone) => {
+                SortKey::Number(format.nanoseconds(self.part(name, path)?, zone).ok()?)
             }
-            Sort::Modified => Key::Time(fs::metadata(path).ok()?.modified().ok()?),
+            SortRule::Modified => SortKey::Time(fs::metadata(path).ok()?.modified().ok()?),
         })
     }
 }

@@ -4,17 +4,17 @@ use std::{collections::VecDeque, path::Path, sync::Arc, time::Duration};
 
 use common::{
     clock,
-    files::{FilePositions, Lines, numbers},
-    outlet::{Attached, Outlet, Refused},
-    positions::Position,
+    files::{FilePositions, LineForwarder, numbers},
+    positions::TargetPosition,
+    source_output::{AttachedState, PipelineRefused, SourceOutput},
 };
-use stanza::{Entry, Map, Piece, Splitter, State, Value};
-use tail::{FileRegistry, FileSystem, Line, ReadPosition, Start, System, Tailer};
+use stanza::{EntrySplitter, LogEntry, Map, Piece, PipelineState, Value};
+use tail::{FileRegistry, FileSystem, HostFileSystem, ReadPosition, TailStart, TailedLine, Tailer};
 use tokio::time::Instant;
 
-use super::{Files, Settings};
+use super::{FilelogSettings, FilelogSource};
 use crate::{
-    failures::RateLimitedLog,
+    rate_limited_log::RateLimitedLog,
     receiver::operators::{log_failures, payload},
 };
 
@@ -25,22 +25,22 @@ const BATCH_RECORDS: usize = 2000;
 const BATCH_BYTES: usize = 1 << 20;
 
 /// The records of one file that have not been accepted yet.
-pub(super) struct Records {
-    settings: Arc<Settings>,
-    outlet: Outlet,
-    position: Position<5>,
+pub(super) struct PendingRecords {
+    settings: Arc<FilelogSettings>,
+    outlet: SourceOutput,
+    position: TargetPosition<5>,
     component: Arc<str>,
     failures: Arc<RateLimitedLog>,
     path: Arc<str>,
-    options: tail::Options,
+    options: tail::TailOptions,
     /// The attributes of all records of the file.
     attributes: Map<String, Value>,
     /// The attributes from the file's header lines.
     header: Map<String, Value>,
     /// Whether the next line may be a header line.
     is_header: bool,
-    splitter: Splitter,
-    state: State,
+    splitter: EntrySplitter,
+    state: PipelineState,
     /// The number of lines read. `ends` has the offsets after the lines that are not yet accepted.
     line: u64,
     ends: VecDeque<(u64, [u64; 5])>,
@@ -50,8 +50,8 @@ pub(super) struct Records {
     news: Instant,
 }
 
-impl Records {
-    pub(super) fn new(files: &Files, path: &str, position: Position<5>) -> Self {
+impl PendingRecords {
+    pub(super) fn new(files: &FilelogSource, path: &str, position: TargetPosition<5>) -> Self {
         let settings = files.settings.clone();
         Self {
             is_header: settings.header.is_some(),
@@ -61,11 +61,11 @@ impl Records {
             component: files.component.clone(),
             failures: files.failures.clone(),
             path: path.into(),
-            options: common::files::Source::options(files, path),
+            options: common::files::TailSource::options(files, path),
             attributes: Map::new(),
             header: Map::new(),
-            splitter: Splitter::default(),
-            state: State::default(),
+            splitter: EntrySplitter::default(),
+            state: PipelineState::default(),
             line: 0,
             ends: VecDeque::new(),
             record: 0,
@@ -86,18 +86,18 @@ impl Records {
         };
         let known = Arc::new(FileRegistry::default());
         let mut log = Tailer::new(
-            Arc::new(System),
+            Arc::new(HostFileSystem),
             known,
             self.options,
             path.as_ref(),
-            Start::Beginning,
+            TailStart::Beginning,
         );
         let now = clock::nanoseconds();
-        log.look(now);
+        log.poll(now);
         loop {
             let lines = log.read(now);
             let is_done =
-                |line: &Line| line.end.file != place.file || line.end.offset > place.offset;
+                |line: &TailedLine| line.end.file != place.file || line.end.offset > place.offset;
             if lines.is_empty() || lines.first().is_some_and(is_done) {
                 break;
             }
@@ -110,13 +110,13 @@ impl Records {
         }
         // The offset is at an entry boundary, so the remainder is a complete entry.
         self.pieces(true);
-        self.splitter = Splitter::default();
+        self.splitter = EntrySplitter::default();
         self.ends.clear();
         self.bytes = 0;
     }
 
     /// Returns the entries that a line completes.
-    fn split(&mut self, mut line: Line) -> Vec<Piece> {
+    fn split(&mut self, mut line: TailedLine) -> Vec<Piece> {
         if line.is_first {
             self.record = 0;
             self.header.clear();
@@ -153,8 +153,8 @@ impl Records {
             self.is_header = false;
             return false;
         }
-        let mut state = State::default();
-        operators.take(Entry::new(text, 0, (0, 0)), &mut state);
+        let mut state = PipelineState::default();
+        operators.process(LogEntry::new(text, 0, (0, 0)), &mut state);
         operators.finish(&mut state);
         log_failures(&self.failures, &self.component, &mut state);
         for entry in state.ready(1).0 {
@@ -170,7 +170,7 @@ impl Records {
         let last = self.record;
         let first = last - pieces.len() as u64 + 1;
         for (record, (text, lines)) in (first..).zip(pieces) {
-            let mut entry = Entry::new(text, observed, lines);
+            let mut entry = LogEntry::new(text, observed, lines);
             entry.is_raw = self.settings.text.is_bytes;
             entry.path = Some(self.path.clone());
             if let Err(why) = self.settings.attributes.apply(&mut entry)
@@ -189,7 +189,7 @@ impl Records {
             if self.settings.about.include_file_record_number {
                 entry.set_attribute("log.file.record_number", record);
             }
-            self.settings.pipeline.take(entry, &mut self.state);
+            self.settings.pipeline.process(entry, &mut self.state);
         }
     }
 
@@ -207,13 +207,13 @@ impl Records {
             self.outlet.dropped(self.state.take_dropped());
             return self.position.set(end);
         }
-        let attached = Attached {
+        let attached = AttachedState {
             notes: self.position.to(end),
             drops: self.state.take_dropped(),
-            ..Attached::default()
+            ..AttachedState::default()
         };
         let forwarded = self.outlet.forward(payload(entries), attached).await;
-        forwarded.unwrap_or_else(Refused::skip);
+        forwarded.unwrap_or_else(PipelineRefused::skip);
     }
 
     fn is_quiet(&self) -> bool {
@@ -222,8 +222,8 @@ impl Records {
     }
 }
 
-impl Lines for Records {
-    fn position(&self) -> &Position<5> {
+impl LineForwarder for PendingRecords {
+    fn position(&self) -> &TargetPosition<5> {
         &self.position
     }
 
@@ -238,7 +238,7 @@ impl Lines for Records {
         self.ends.is_empty() && self.state.is_empty()
     }
 
-    fn add(&mut self, lines: Vec<Line>) {
+    fn add(&mut self, lines: Vec<TailedLine>) {
         if !lines.is_empty() {
             self.news = Instant::now();
         }
@@ -283,7 +283,7 @@ impl Lines for Records {
         }
         let path = Path::new(&*self.path);
         let is_it = |stat: tail::FileStat| stat.id == place.file && stat.size == bytes;
-        if System.stat(path).is_ok_and(is_it)
+        if HostFileSystem.stat(path).is_ok_and(is_it)
             && let Err(error) = std::fs::remove_file(path)
         {
             tracing::error!(
@@ -297,11 +297,11 @@ impl Lines for Records {
 /// Returns the current path of a file that may have been renamed within its directory.
 fn path_of(path: &str, file: u64) -> Option<String> {
     let path = Path::new(path);
-    let is_it = |path: &Path| System.stat(path).is_ok_and(|stat| stat.id == file);
+    let is_it = |path: &Path| HostFileSystem.stat(path).is_ok_and(|stat| stat.id == file);
     if is_it(path) {
         return path.to_str().map(str::to_owned);
     }
-    let names = System.names(path.parent()?).ok()?.into_iter();
+    let names = HostFileSystem.names(path.parent()?).ok()?.into_iter();
     let mut paths = names.map(|name| path.with_file_name(name));
     paths.find(|path| is_it(path))?.to_str().map(str::to_owned)
 }

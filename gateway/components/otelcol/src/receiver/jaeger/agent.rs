@@ -16,8 +16,8 @@ use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
 
 use super::super::{
-    admission::{Admission, Arrival, Form},
-    identity::Sender,
+    admission::{BodyFormat, IncomingRequest, RequestAdmission},
+    identity::ClientIdentity,
 };
 
 /// The size up to which packets are merged into one batch.
@@ -29,7 +29,7 @@ const PACKET_HEAP_MAX: u64 = 4 << 20;
 
 /// The settings of both UDP servers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Settings {
+pub(super) struct AgentSettings {
     /// Maximum size of a UDP packet.
     #[attr(default = "65KiB")]
     max_packet_size: ByteSize,
@@ -51,14 +51,18 @@ pub(super) struct Settings {
 }
 
 /// One UDP server.
-pub(super) struct Agent {
+pub(super) struct UdpAgentServer {
     protocol: Protocol,
-    admission: Admission,
+    admission: RequestAdmission,
     datagram_max: usize,
 }
 
-impl Agent {
-    pub(super) fn new(protocol: Protocol, admission: Admission, settings: &Settings) -> Self {
+impl UdpAgentServer {
+    pub(super) fn new(
+        protocol: Protocol,
+        admission: RequestAdmission,
+        settings: &AgentSettings,
+    ) -> Self {
         let size = usize::try_from(settings.max_packet_size.bytes()).unwrap_or(usize::MAX);
         Self {
             protocol,
@@ -121,12 +125,12 @@ impl Agent {
     /// resend them.
     async fn forward(&self, spans: Bytes, stop: &CancellationToken) {
         loop {
-            let arrival = Arrival {
+            let arrival = IncomingRequest {
                 signal: Signal::Traces,
-                sender: Sender::default(),
+                sender: ClientIdentity::default(),
                 codec: Codec::Identity,
                 body: spans.clone(),
-                form: Form::Protobuf,
+                form: BodyFormat::Protobuf,
                 plain_max: u64::MAX,
                 share: self.admission.share(&Tenant::default()),
             };

@@ -2,7 +2,7 @@
 
 use common::clock;
 use encoding_rs::Encoding as Charset;
-use engine::{batch::Refusal, net::share::Share};
+use engine::{batch::Refusal, net::reservation::RequestReservation};
 use protos::{
     Budget, FormatError, Signal, Translated,
     jaeger::from_proto,
@@ -33,7 +33,7 @@ pub(super) enum EncodingError {
 
 /// The encoding of record values.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Encoding {
+pub(super) enum RecordEncoding {
     /// OTLP protobuf.
     Protobuf,
     /// OTLP/JSON.
@@ -50,7 +50,7 @@ pub(super) enum Encoding {
     Body,
 }
 
-impl Encoding {
+impl RecordEncoding {
     /// Looks up an encoding by name.
     ///
     /// # Errors
@@ -98,7 +98,7 @@ impl Encoding {
         signal: Signal,
         value: &[u8],
         time: i64,
-        mut share: Share,
+        mut share: RequestReservation,
     ) -> Result<Translated, Refusal> {
         if self == Self::Body {
             let values = value.iter().filter(|byte| b",[{".contains(byte));
@@ -200,8 +200,8 @@ mod tests {
     use super::*;
 
     fn read(signal: Signal, encoding: &str, value: &[u8]) -> Result<String, String> {
-        let share = Share::new(engine::batch::MemoryBudget::new(1 << 20));
-        let named = Encoding::named(signal, encoding).map_err(|error| error.to_string())?;
+        let share = RequestReservation::new(engine::batch::MemoryBudget::new(1 << 20));
+        let named = RecordEncoding::named(signal, encoding).map_err(|error| error.to_string())?;
         let request = named.request(signal, value, 7, share);
         let request = request.map_err(|refusal| refusal.to_string())?.body;
         protos::check(signal, &request, &Budget::default()).map_err(|error| error.to_string())?;

@@ -5,14 +5,14 @@ use bytes::Bytes;
 use engine::batch::{
     Batch, ConsumeFuture, Consumer, Context, Metadata, Otlp, Payload, Refusal, Staged, Tenant,
 };
-use kafka::{cluster::Partition, records::Record};
+use kafka::{cluster::PartitionId, records::ConsumedRecord};
 
 /// The metadata keys for a record's position, named as in the Collector.
 const POSITION_KEYS: [&str; 3] = ["kafka.topic", "kafka.partition", "kafka.offset"];
 
 /// Returns the tenant in a record's `header`. The producer cannot be told about an invalid name, so
 /// such a name is sanitized instead of refused.
-pub(super) fn tenant(record: &Record, header: &str) -> Tenant {
+pub(super) fn tenant(record: &ConsumedRecord, header: &str) -> Tenant {
     let mut headers = record.headers.iter();
     let found = headers.find(|(name, _)| !header.is_empty() && name.eq_ignore_ascii_case(header));
     found.map_or_else(Tenant::default, |(_, value)| {
@@ -21,7 +21,7 @@ pub(super) fn tenant(record: &Record, header: &str) -> Tenant {
 }
 
 /// Returns a record's headers and position as metadata.
-pub(super) fn metadata(partition: &Partition, record: &Record) -> Metadata {
+pub(super) fn metadata(partition: &PartitionId, record: &ConsumedRecord) -> Metadata {
     // Kafka allows any header name, so a producer could otherwise forge the position, or a login
     // (`:auth.username`).
     let is_reserved = |name: &str| {
@@ -117,19 +117,19 @@ mod tests {
 
     use super::*;
 
-    fn record(offset: i64, headers: &[(&str, &'static str)]) -> Record {
+    fn record(offset: i64, headers: &[(&str, &'static str)]) -> ConsumedRecord {
         let headers = headers.iter();
-        Record {
+        ConsumedRecord {
             offset,
             headers: headers
                 .map(|(name, value)| ((*name).to_owned(), Bytes::from(*value)))
                 .collect(),
-            ..Record::default()
+            ..ConsumedRecord::default()
         }
     }
 
-    fn partition() -> Partition {
-        Partition {
+    fn partition() -> PartitionId {
+        PartitionId {
             topic: "logs".into(),
             number: 3,
         }

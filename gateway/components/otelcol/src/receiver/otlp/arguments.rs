@@ -2,12 +2,12 @@
 
 use std::{net::SocketAddr, str::FromStr};
 
-use common::{ArgumentError, tenant::Tenant};
+use common::{ArgumentError, tenant::TenantBlock};
 use engine::{graph::ComponentError, net::Address};
 
 use super::super::{
     super::{
-        DebugMetrics, Output,
+        DebugMetrics, OutputBlock,
         sharing::{Key, Keys},
     },
     settings::{GrpcSettings, HttpSettings},
@@ -19,22 +19,22 @@ use super::super::{
 pub struct Arguments {
     /// Enables and configures the gRPC server.
     #[block]
-    pub grpc: Option<Grpc>,
+    pub grpc: Option<GrpcServerBlock>,
     /// Enables and configures the HTTP server.
     #[block]
-    pub http: Option<Http>,
+    pub http: Option<HttpServerBlock>,
     /// The header that names the tenant. Without this block, servers with `include_metadata = true`
     /// use `X-Scope-OrgID`, and others ignore the header. A login takes precedence over the header
     /// unless the user may delegate. Specific to Corten.
     #[block]
-    pub tenant: Option<Tenant>,
+    pub tenant: Option<TenantBlock>,
     /// How data is distributed across the cluster. Without this block, data stays on the node that
     /// received it. Specific to Corten.
     #[block]
-    pub clustering: Option<Clustering>,
+    pub clustering: Option<ClusteringBlock>,
     /// Where to send the data.
     #[block]
-    pub output: Output,
+    pub output: OutputBlock,
     /// Configures the component's debug metrics.
     #[block]
     pub debug_metrics: Option<DebugMetrics>,
@@ -43,7 +43,7 @@ pub struct Arguments {
 /// How data is distributed across the cluster.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Clustering {
+pub struct ClusteringBlock {
     /// Whether to forward data to the node that owns it. Has no effect without a cluster.
     #[attr]
     enabled: bool,
@@ -58,7 +58,7 @@ pub struct Clustering {
     traces_by: Key,
 }
 
-impl Clustering {
+impl ClusteringBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         for (argument, key) in [("logs_by", self.logs_by), ("metrics_by", self.metrics_by)] {
             if key == Key::TraceId {
@@ -83,7 +83,7 @@ impl Clustering {
 /// The gRPC server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Grpc {
+pub struct GrpcServerBlock {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:4317")]
     pub endpoint: String,
@@ -94,7 +94,7 @@ pub struct Grpc {
 /// The HTTP server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Http {
+pub struct HttpServerBlock {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:4318")]
     pub endpoint: String,
@@ -129,7 +129,7 @@ fn conflicts(one: &str, other: &str) -> bool {
     one == other && !SocketAddr::from_str(one).is_ok_and(|address| address.port() == 0)
 }
 
-impl Grpc {
+impl GrpcServerBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         let address = self.address().map(drop);
         address.map_err(|error| ArgumentError::new("endpoint", error))
@@ -141,7 +141,7 @@ impl Grpc {
     }
 }
 
-impl Http {
+impl HttpServerBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         self.address()
             .map_err(|error| ArgumentError::new("endpoint", error))?;

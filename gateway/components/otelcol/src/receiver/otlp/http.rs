@@ -6,8 +6,8 @@ use bytes::Bytes;
 use engine::{
     batch::{Refusal, RefusalKind},
     net::{
-        answer::{Answer, only_post, plain},
         grpc::shorten,
+        response::{Answer, only_post, plain},
     },
 };
 use http::{
@@ -28,7 +28,7 @@ use super::{
         grpc::partial_success,
         http::{HttpIngest, content_type},
     },
-    arguments::Http,
+    arguments::HttpServerBlock,
 };
 
 const PROTOBUF: HeaderValue = HeaderValue::from_static("application/x-protobuf");
@@ -48,7 +48,7 @@ enum HttpEncoding {
 }
 
 impl HttpService {
-    pub(super) fn new(http: &Http, ingest: HttpIngest) -> Self {
+    pub(super) fn new(http: &HttpServerBlock, ingest: HttpIngest) -> Self {
         let path = |text: &str| format!("/{}", text.trim_start_matches('/'));
         Self {
             ingest,
@@ -96,10 +96,14 @@ impl HttpService {
             Err(answer) => return *answer,
         };
         let read_as = match form {
-            HttpEncoding::Protobuf => admission::Form::Protobuf,
-            HttpEncoding::Json => admission::Form::Json,
+            HttpEncoding::Protobuf => admission::BodyFormat::Protobuf,
+            HttpEncoding::Json => admission::BodyFormat::Json,
         };
-        match self.ingest.take(signal, read_as, codec, head, body).await {
+        match self
+            .ingest
+            .ingest_request(signal, read_as, codec, head, body)
+            .await
+        {
             Ok(accepted) => {
                 let partial = partial_success(accepted);
                 let body = match form {

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// A request. Items are parsed one at a time to limit memory use.
 #[derive(Deserialize)]
-pub(super) struct Payload<'a> {
+pub(super) struct FaroPayload<'a> {
     #[serde(borrow, default, deserialize_with = "items")]
     pub(super) logs: Vec<&'a RawValue>,
     #[serde(borrow, default, deserialize_with = "items")]
@@ -162,7 +162,7 @@ struct TraceContext {
 /// An application log message.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Log {
+pub(super) struct FaroLog {
     message: LenientString,
     level: String,
     context: StringMap,
@@ -173,7 +173,7 @@ pub(super) struct Log {
 /// An error and its stack trace.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Exception {
+pub(super) struct FaroException {
     #[serde(rename = "type")]
     kind: String,
     value: LenientString,
@@ -187,13 +187,13 @@ pub(super) struct Exception {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Stacktrace {
-    pub(super) frames: Vec<Frame>,
+    pub(super) frames: Vec<StackFrame>,
 }
 
 /// A stack frame.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(default)]
-pub(super) struct Frame {
+pub(super) struct StackFrame {
     pub(super) function: String,
     pub(super) module: String,
     pub(super) filename: String,
@@ -204,7 +204,7 @@ pub(super) struct Frame {
 /// Numbers that were measured.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Measurement {
+pub(super) struct FaroMeasurement {
     #[serde(rename = "type")]
     kind: String,
     values: BTreeMap<String, f64>,
@@ -216,7 +216,7 @@ pub(super) struct Measurement {
 /// An application event.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Event {
+pub(super) struct FaroEvent {
     name: String,
     domain: String,
     attributes: StringMap,
@@ -226,12 +226,12 @@ pub(super) struct Event {
 
 /// Names and values in the order in which they were first set.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Pairs {
+pub(super) struct OrderedPairs {
     pairs: Vec<(String, Json)>,
     places: HashMap<String, usize>,
 }
 
-impl Pairs {
+impl OrderedPairs {
     fn set(&mut self, name: String, value: Json) {
         match self.places.get(&name) {
             Some(place) => self.pairs[*place].1 = value,
@@ -271,7 +271,7 @@ impl Pairs {
     }
 
     /// Returns each name with its value as a string.
-    pub(super) fn texts_of(&self) -> impl Iterator<Item = (&str, String)> {
+    pub(super) fn string_pairs(&self) -> impl Iterator<Item = (&str, String)> {
         self.pairs
             .iter()
             .map(|(name, value)| (name.as_str(), shown(value)))
@@ -324,7 +324,7 @@ fn time(text: &str) -> String {
 }
 
 impl FaroMeta {
-    pub(super) fn pairs(&self) -> Pairs {
+    pub(super) fn pairs(&self) -> OrderedPairs {
         let Self {
             sdk,
             app,
@@ -334,7 +334,7 @@ impl FaroMeta {
             browser,
             view,
         } = self;
-        let mut pairs = Pairs::default();
+        let mut pairs = OrderedPairs::default();
         pairs.text("sdk_name", &sdk.name);
         pairs.text("sdk_version", &sdk.version);
         let integrations = sdk.integrations.iter();
@@ -373,9 +373,9 @@ impl FaroMeta {
     }
 }
 
-impl Log {
-    pub(super) fn pairs(&self) -> Pairs {
-        let mut pairs = Pairs::default();
+impl FaroLog {
+    pub(super) fn pairs(&self) -> OrderedPairs {
+        let mut pairs = OrderedPairs::default();
         pairs.text("timestamp", &time(&self.timestamp));
         pairs.text("kind", "log");
         pairs.text("message", &self.message);
@@ -386,11 +386,11 @@ impl Log {
     }
 }
 
-impl Exception {
-    pub(super) fn pairs(&self) -> Pairs {
+impl FaroException {
+    pub(super) fn pairs(&self) -> OrderedPairs {
         let frames = self.stacktrace.iter().flat_map(|trace| &trace.frames);
-        let frames: String = frames.map(Frame::line).collect();
-        let mut pairs = Pairs::default();
+        let frames: String = frames.map(StackFrame::line).collect();
+        let mut pairs = OrderedPairs::default();
         pairs.text("timestamp", &time(&self.timestamp));
         pairs.text("kind", "exception");
         pairs.text("type", &self.kind);
@@ -406,7 +406,7 @@ impl Exception {
     }
 }
 
-impl Frame {
+impl StackFrame {
     fn line(&self) -> String {
         let Self {
             function,
@@ -420,9 +420,9 @@ impl Frame {
     }
 }
 
-impl Measurement {
-    pub(super) fn pairs(&self) -> Pairs {
-        let mut pairs = Pairs::default();
+impl FaroMeasurement {
+    pub(super) fn pairs(&self) -> OrderedPairs {
+        let mut pairs = OrderedPairs::default();
         pairs.text("timestamp", &time(&self.timestamp));
         pairs.text("kind", "measurement");
         pairs.text("type", &self.kind);
@@ -438,9 +438,9 @@ impl Measurement {
     }
 }
 
-impl Event {
-    pub(super) fn pairs(&self) -> Pairs {
-        let mut pairs = Pairs::default();
+impl FaroEvent {
+    pub(super) fn pairs(&self) -> OrderedPairs {
+        let mut pairs = OrderedPairs::default();
         pairs.text("timestamp", &time(&self.timestamp));
         pairs.text("kind", "event");
         pairs.text("event_name", &self.name);

@@ -21,7 +21,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::payload::Frame;
+use super::payload::StackFrame;
 
 /// Maximum size of a script or source map.
 const FILE_BYTES_MAX: usize = 64 << 20;
@@ -47,15 +47,15 @@ pub(super) struct SourceMaps {
     download_timeout: Duration,
     /// Configures the source map cache.
     #[block(default)]
-    cache: Cache,
+    cache: CacheBlock,
     /// Directories with source maps, searched before downloading.
     #[block(name = "location")]
-    locations: Vec<Location>,
+    locations: Vec<LocationBlock>,
 }
 
 /// Configures the source map cache.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Cache {
+pub(super) struct CacheBlock {
     /// How often to check for expired entries.
     #[attr(
         default = "30s",
@@ -73,7 +73,7 @@ pub(super) struct Cache {
 /// A directory with source maps.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub(super) struct Location {
+pub(super) struct LocationBlock {
     /// URL prefix of the scripts whose source maps are in this directory.
     #[attr]
     minified_path_prefix: String,
@@ -82,7 +82,7 @@ pub(super) struct Location {
     path: String,
 }
 
-impl Location {
+impl LocationBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.folder("") {
             Some(_) => Ok(()),
@@ -129,22 +129,22 @@ impl Location {
 }
 
 /// A source map and the base URL of its sources.
-struct Found {
+struct LoadedSourceMap {
     map: SourceMap,
     url: String,
 }
 
-type Slot = Arc<OnceCell<Option<Found>>>;
+type Slot = Arc<OnceCell<Option<LoadedSourceMap>>>;
 
 /// All source maps.
-pub(super) struct Store {
+pub(super) struct SourceMapStore {
     arguments: SourceMaps,
     client: HttpClient,
     /// Source maps and their last use, by script and release.
     known: Mutex<HashMap<(String, String), (Slot, Instant)>>,
 }
 
-impl Store {
+impl SourceMapStore {
     pub(super) fn new(arguments: &SourceMaps) -> Result<Self, ComponentError> {
         Ok(Self {
             arguments: arguments.clone(),
@@ -154,7 +154,7 @@ impl Store {
     }
 
     /// Replaces minified positions with source positions where possible.
-    pub(super) async fn map(&self, frames: &mut [Frame], release: &str, since: Instant) {
+    pub(super) async fn map(&self, frames: &mut [StackFrame], release: &str, since: Instant) {
         for frame in frames {
             let until = since + REQUEST_TIME_MAX;
             let Ok(mapped) = timeout_at(until, self.source(frame, release)).await else {
@@ -166,7 +166,7 @@ impl Store {
         }
     }
 
-    async fn source(&self, frame: &Frame, release: &str) -> Option<Frame> {
+    async fn source(&self, frame: &StackFrame, release: &str) -> Option<StackFrame> {
         let slot = self.slot(&frame.filename, release);
         let found = slot
             .get_or_init(|| self.find(&frame.filename, release))
@@ -181,7 +181,7 @@ impl Store {
             Ok(url) => url.to_string(),
             Err(_) => source.to_owned(),
         };
-        Some(Frame {
+        Some(StackFrame {
             function: token.get_name().unwrap_or("?").to_owned(),
             module: String::new(),
             filename,
@@ -218,7 +218,7 @@ impl Store {
         slot
     }
 
-    async fn find(&self, program: &str, release: &str) -> Option<Found> {
+    async fn find(&self, program: &str, release: &str) -> Option<LoadedSourceMap> {
         let found = match self.read(program, release).await {
             Some(content) => Ok(Some((content, program.to_owned()))),
             None => self.download(program).await,
@@ -232,7 +232,7 @@ impl Store {
         };
         let parsed = tokio::task::spawn_blocking(move || SourceMap::from_slice(&content)).await;
         match parsed {
-            Ok(Ok(map)) => Some(Found { map, url }),
+            Ok(Ok(map)) => Some(LoadedSourceMap { map, url }),
             Ok(Err(error)) => {
                 tracing::debug!(program, "failed to parse source map: {error}");
                 None
@@ -363,13 +363,13 @@ fn map_url(program: &str) -> Option<&str> {
 }
 
 /// Returns the location's path if it has no template and is not a directory.
-pub(super) fn is_missing(location: &Location) -> Option<&str> {
+pub(super) fn is_missing(location: &LocationBlock) -> Option<&str> {
     let is_fixed = !location.path.contains("{{");
     (is_fixed && !Path::new(&location.path).is_dir()).then_some(&location.path)
 }
 
 impl SourceMaps {
-    pub(super) fn locations(&self) -> &[Location] {
+    pub(super) fn locations(&self) -> &[LocationBlock] {
         &self.locations
     }
 }
@@ -382,13 +382,13 @@ mod tests {
         common::testing::decode(text)
     }
 
-    fn frame(filename: &str) -> Frame {
-        Frame {
+    fn frame(filename: &str) -> StackFrame {
+        StackFrame {
             function: "x".to_owned(),
             filename: filename.to_owned(),
             lineno: 1,
             colno: 10,
-            ..Frame::default()
+            ..StackFrame::default()
         }
     }
 
@@ -409,13 +409,13 @@ mod tests {
             }}"#,
             folder.path().display()
         );
-        let store = Store::new(&arguments(&text).unwrap()).unwrap();
+        let store = SourceMapStore::new(&arguments(&text).unwrap()).unwrap();
         let mut frames = [
             frame("http://shop/js/app.js?a=b"),
             frame("http://shop/js/other.js"),
         ];
         store.map(&mut frames, "../v1", Instant::now()).await;
-        let expected = Frame {
+        let expected = StackFrame {
             function: "greet".to_owned(),
             module: String::new(),
             filename: "http://shop/src/app.ts".to_owned(),
@@ -427,9 +427,9 @@ mod tests {
 
     #[test]
     fn wildcard_origin_excludes_local_addresses() {
-        let any = Store::new(&arguments("").unwrap()).unwrap();
+        let any = SourceMapStore::new(&arguments("").unwrap()).unwrap();
         let named = r#"download_from_origins = ["http://localhost:*", "https://*.shop.com"]"#;
-        let named = Store::new(&arguments(named).unwrap()).unwrap();
+        let named = SourceMapStore::new(&arguments(named).unwrap()).unwrap();
         for (url, by_any, by_name) in [
             ("http://localhost:8080/a.js", false, true),
             ("http://127.0.0.1/a.js", false, false),

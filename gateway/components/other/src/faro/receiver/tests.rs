@@ -6,14 +6,14 @@ fn arguments(text: &str) -> Arguments {
     common::testing::decode(&format!("{text}\noutput {{ }}")).unwrap()
 }
 
-fn share() -> Share {
-    Share::new(engine::batch::MemoryBudget::new(1 << 30))
+fn share() -> RequestReservation {
+    RequestReservation::new(engine::batch::MemoryBudget::new(1 << 30))
 }
 
-fn lines(arguments: &Arguments, item: Pairs) -> Vec<(Arc<Labels>, Entry)> {
+fn lines(arguments: &Arguments, item: OrderedPairs) -> Vec<(Arc<Labels>, Entry)> {
     let meta = payload::FaroMeta::default().pairs();
     let mut share = share();
-    let mut lines = Lines::new(arguments, &meta, &mut share);
+    let mut lines = LabeledLines::new(arguments, &meta, &mut share);
     lines.add(item).unwrap();
     lines.entries
 }
@@ -39,19 +39,19 @@ fn log_lines_match_alloy() {
     let time = r#"timestamp="2021-09-30 10:46:17.68 +0000 UTC""#;
     for (pairs, expected) in [
         (
-            read::<Log>(LOG).pairs(),
+            read::<FaroLog>(LOG).pairs(),
             r#"kind=log message="React Router Future Flag Warning" level=info traceID=a363d4f4417aa83158c437febd2d8838 spanID=42876ecc4c1feafa"#,
         ),
         (
-            read::<Exception>(exception).pairs(),
+            read::<FaroException>(exception).pairs(),
             r#"kind=exception type=Error value="Cannot read property 'find' of undefined" stacktrace="Error: Cannot read property 'find' of undefined\n  at ? (http://fe:3002/static/js/vendors~main.chunk.js:8639:42)\n  at dispatchAction (http://fe:3002/a.js:268095:9)" hash=2735541995122471342"#,
         ),
         (
-            read::<Measurement>(measurement).pairs(),
+            read::<FaroMeasurement>(measurement).pairs(),
             "kind=measurement type=sum ttfb=14.000000 ttfp=20.120000 context_host=localhost value_ttfb=14 value_ttfp=20.12",
         ),
         (
-            read::<Event>(event).pairs(),
+            read::<FaroEvent>(event).pairs(),
             "kind=event event_name=click_login_button event_domain=frontend event_data_button_name=login",
         ),
     ] {
@@ -67,11 +67,15 @@ fn log_lines_match_alloy() {
 fn ignores_nulls_and_accepts_numbers_as_strings() {
     let request = r#"{"logs": null, "meta": {"user": {"id": 7, "email": null}, "session": null},
         "events": [{"name": "lcp", "trace": null, "attributes": {"size": 5, "is_last": true, "element": null}}]}"#;
-    let payload: Payload<'_> = read(request);
-    let event: Event = item_of(payload.events[0]).unwrap();
+    let payload: FaroPayload<'_> = read(request);
+    let event: FaroEvent = item_of(payload.events[0]).unwrap();
     let written: Vec<(String, String)> = [event.pairs(), payload.meta.pairs()]
         .iter()
-        .flat_map(|pairs| pairs.texts_of().map(|(name, text)| (name.to_owned(), text)))
+        .flat_map(|pairs| {
+            pairs
+                .string_pairs()
+                .map(|(name, text)| (name.to_owned(), text))
+        })
         .filter(|(name, _)| !["timestamp", "kind", "browser_mobile"].contains(&&**name))
         .collect();
     let expected = [
@@ -92,7 +96,7 @@ fn labels_use_static_or_entry_values() {
         r#"log_format = "json"
         extra_log_labels = { app = "shop", kind = "", nothing = "" }"#,
     );
-    let written = lines(&arguments, read::<Log>(LOG).pairs());
+    let written = lines(&arguments, read::<FaroLog>(LOG).pairs());
     assert_eq!(written[0].0.to_string(), r#"{app="shop", kind="log"}"#);
     assert_eq!(
         written[0].1.line,
@@ -106,8 +110,8 @@ fn limits_total_log_size_per_request() {
     meta.app.name = "x".repeat(LINES_BYTES_MAX / 10);
     let meta = meta.pairs();
     let mut share = share();
-    let mut lines = Lines::new(&arguments, &meta, &mut share);
-    let added = (0..20).map(|_| lines.add(Log::default().pairs()));
+    let mut lines = LabeledLines::new(&arguments, &meta, &mut share);
+    let added = (0..20).map(|_| lines.add(FaroLog::default().pairs()));
     assert_eq!(added.take_while(Result::is_ok).count(), 9);
 }
 
@@ -115,10 +119,10 @@ fn limits_total_log_size_per_request() {
 fn parses_spans_and_refuses_malformed_ones() {
     let traces = r#"{"traces": {"resourceSpans": [{"scopeSpans": [{"spans": [
         {"traceId": "a363d4f4417aa83158c437febd2d8838", "spanId": "42876ecc4c1feafa", "name": "click"}]}]}]}}"#;
-    let payload: Payload<'_> = read(traces);
+    let payload: FaroPayload<'_> = read(traces);
     let spans = spans_of(payload.traces.unwrap(), &mut share()).unwrap();
     assert_eq!(spans.unwrap().items(), 1);
-    let payload: Payload<'_> = read(r#"{"traces": {"resourceSpans": 1}}"#);
+    let payload: FaroPayload<'_> = read(r#"{"traces": {"resourceSpans": 1}}"#);
     assert_eq!(
         spans_of(payload.traces.unwrap(), &mut share())
             .unwrap_err()

@@ -29,8 +29,8 @@ use tokio_util::sync::CancellationToken;
 use super::{
     SshKey,
     checkout::{checkout, unwritable},
-    place::{Account, Place},
     ssh::SshSession,
+    url::{GitCredentials, RepositoryUrl},
     web::GitHttpTransport,
 };
 
@@ -46,10 +46,10 @@ static FOLDERS: LazyLock<Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>>> = LazyLock::n
 
 /// A repository and its checkout directory.
 #[derive(Debug)]
-pub(super) struct Repository {
-    pub(super) place: Place,
+pub(super) struct GitRepository {
+    pub(super) place: RepositoryUrl,
     pub(super) revision: String,
-    pub(super) account: Option<Account>,
+    pub(super) account: Option<GitCredentials>,
     pub(super) key: Option<SshKey>,
     pub(super) folder: PathBuf,
 }
@@ -60,7 +60,7 @@ enum FetchResult {
     Commit(ObjectId),
 }
 
-impl Repository {
+impl GitRepository {
     /// The path of the checked-out files.
     pub(super) fn files(&self) -> PathBuf {
         self.folder.join("repo")
@@ -86,7 +86,7 @@ impl Repository {
         let _alone = lock.lock().unwrap_or_else(PoisonError::into_inner);
         let present = self.present();
         let found = match &self.place {
-            Place::Here(path) => {
+            RepositoryUrl::Here(path) => {
                 let store = open(path)?;
                 let commit = self.find(&store)?;
                 Some((store, commit))
@@ -197,7 +197,7 @@ impl Repository {
             present,
         };
         match &self.place {
-            Place::Web(url, account) => {
+            RepositoryUrl::Web(url, account) => {
                 let account = self.account.as_ref().or(account.as_ref());
                 let web = GitHttpTransport::new(account, stop).map_err(failed)?;
                 let address =
@@ -205,14 +205,14 @@ impl Repository {
                 let transport = Transport::new_http(web, address, Protocol::V2, false);
                 wanted.receive(url, transport).map_err(failed)
             }
-            Place::Ssh(address) => {
+            RepositoryUrl::Ssh(address) => {
                 let opened = SshSession::open(address, self.key.as_ref(), &self.folder, stop);
                 let (session, transport) = opened.map_err(failed)?;
                 let url = address.to_bstring().to_string();
                 let received = wanted.receive(&url, transport);
                 received.map_err(|error| failed(session.explain(error)))
             }
-            Place::Here(_) => Err(failed("the repository is local".to_owned())),
+            RepositoryUrl::Here(_) => Err(failed("the repository is local".to_owned())),
         }
     }
 

@@ -17,7 +17,7 @@ use common::blocks::http_client::resolve;
 use engine::net::{
     client::{Client, Settings},
     dial,
-    proxy::Proxy,
+    proxy::ProxyConfig,
     tls::{self, ClientTls},
 };
 use gix_transport::client::blocking_io::http::{GetResponse, Http, PostBodyDataKind, PostResponse};
@@ -28,7 +28,7 @@ use http_body_util::{BodyExt, Full};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use super::place::Account;
+use super::url::GitCredentials;
 
 /// Maximum response size, equal to the size limit of a commit.
 const ANSWER_BYTES_MAX: usize = super::checkout::BYTES_MAX;
@@ -68,13 +68,16 @@ impl GitHttpTransport {
     ///
     /// # Errors
     /// Fails if the credentials are not a valid header value.
-    pub(super) fn new(account: Option<&Account>, stop: &CancellationToken) -> Result<Self, String> {
+    pub(super) fn new(
+        account: Option<&GitCredentials>,
+        stop: &CancellationToken,
+    ) -> Result<Self, String> {
         // A host without CA certificates can still pull over plain HTTP.
-        let tls = ClientTls::new(tls::Settings::default(), false, &["http/1.1"]);
+        let tls = ClientTls::new(tls::TlsSettings::default(), false, &["http/1.1"]);
         let settings = Settings {
             dial: dial::Settings {
                 tls: tls.ok().map(Arc::new),
-                proxy: Some(Proxy::from_environment()),
+                proxy: Some(ProxyConfig::from_environment()),
                 ..dial::Settings::default()
             },
             idle_per_host: 1,
@@ -141,7 +144,7 @@ impl GitHttpTransport {
     }
 }
 
-fn authorization(account: &Account) -> Result<HeaderValue, String> {
+fn authorization(account: &GitCredentials) -> Result<HeaderValue, String> {
     let (name, password) = (&account.username, account.password.expose());
     let text = format!("Basic {}", STANDARD.encode(format!("{name}:{password}")));
     let mut value = HeaderValue::from_str(&text).map_err(|error| error.to_string())?;
@@ -185,13 +188,13 @@ impl BlockingSender {
         self.runtime.block_on(async {
             tokio::select! {
                 () = self.stop.cancelled() => Err("the pull was cancelled".to_owned()),
-                answer = ask(&self.client, request) => answer,
+                answer = send_request(&self.client, request) => answer,
             }
         })
     }
 }
 
-async fn ask(client: &Client, request: Request<Full<Bytes>>) -> Result<Answer, String> {
+async fn send_request(client: &Client, request: Request<Full<Bytes>>) -> Result<Answer, String> {
     let response = client.open(request).await;
     let (head, mut body) = response.map_err(|error| error.to_string())?.into_parts();
     let mut bytes = BytesMut::new();

@@ -28,10 +28,10 @@ use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     kubernetes::{
-        Access, Connection, Refusal, RejectionReporter, SelectorBlock,
+        ApiServerConfig, ApiServerConnection, RejectedResource, RejectionReporter, SelectorBlock,
         labels::namespace,
-        references::{Reference, References},
-        watch::{Events, Selector, WatchStatus, Watches, join},
+        references::{ObjectReference, ReferenceCache},
+        watch::{WatchEventCounters, WatchFactory, WatchSelector, WatchStatus, join},
     },
     meters::counter,
     ruler,
@@ -39,7 +39,7 @@ use common::{
 };
 use engine::graph::{self, ComponentContext, ComponentError, Health};
 use k8s_openapi::api::core::v1::Namespace;
-use merge::{AlertmanagerConfig, Merged, Strategy, merge};
+use merge::{AlertmanagerConfig, MatcherStrategy, MergedConfig, merge};
 use prometheus_client::metrics::counter::Counter;
 use serde_json::{Value as Json, json};
 use syntax::{Secret, stdlib::parse_yaml};
@@ -106,17 +106,17 @@ impl MatcherBlock {
         self.read().map(drop)
     }
 
-    fn read(&self) -> Result<Strategy, ArgumentError> {
+    fn read(&self) -> Result<MatcherStrategy, ArgumentError> {
         match self.strategy.as_str() {
-            "OnNamespace" => Ok(Strategy::OnNamespace),
-            "None" => Ok(Strategy::None),
+            "OnNamespace" => Ok(MatcherStrategy::OnNamespace),
+            "None" => Ok(MatcherStrategy::None),
             "OnNamespaceExceptForAlertmanagerNamespace" => {
                 match self.alertmanager_namespace.as_str() {
                     "" => Err(ArgumentError::new(
                         "alertmanager_namespace",
                         "must be set with this strategy",
                     )),
-                    namespace => Ok(Strategy::OnNamespaceExcept(namespace.to_owned())),
+                    namespace => Ok(MatcherStrategy::OnNamespaceExcept(namespace.to_owned())),
                 }
             }
             _ => Err(ArgumentError::new(
@@ -161,8 +161,8 @@ pub struct Exports {}
 pub struct Component {
     arguments: Arguments,
     common: Json,
-    strategy: Strategy,
-    client: ruler::Client,
+    strategy: MatcherStrategy,
+    client: ruler::RulerClient,
     updates: Counter,
     failures: Counter,
     ctx: ComponentContext,
@@ -177,7 +177,7 @@ impl graph::Component for Component {
         let url = url.to_string();
         let strategy = arguments.alertmanagerconfig_matcher.read();
         Ok(Self {
-            client: ruler::Client {
+            client: ruler::RulerClient {
                 client: HttpClient::new(&client)?,
                 url: format!("{}/api/v1/alerts", url.trim_end_matches('/')),
                 tenant: None,
@@ -204,7 +204,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let access = Access::usual();
+        let access = ApiServerConfig::usual();
         let elsewhere = "another cluster node is syncing the configuration";
         Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
     }
@@ -212,25 +212,25 @@ impl graph::Component for Component {
 
 impl Component {
     /// Watches the cluster until a watch fails.
-    async fn follow(&self, access: &Access) -> Result<(), ComponentError> {
+    async fn follow(&self, access: &ApiServerConfig) -> Result<(), ComponentError> {
         let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
-        let connection = Connection::to(access).await?;
-        let references = References::new(connection.client().clone(), board.clone());
+        let connection = ApiServerConnection::to(access).await?;
+        let references = ReferenceCache::new(connection.client().clone(), board.clone());
         let refusals = RejectionReporter::new(connection.client(), self.ctx.id());
-        let mut watches = Watches {
+        let mut watches = WatchFactory {
             connection: &connection,
             board: &board,
             tasks: &mut tasks,
         };
         let label = |block: &SelectorBlock| {
             let label = block.selector()?.to_string();
-            Ok::<_, ComponentError>(Selector {
+            Ok::<_, ComponentError>(WatchSelector {
                 label,
-                ..Selector::default()
+                ..WatchSelector::default()
             })
         };
-        let events = Events::default();
+        let events = WatchEventCounters::default();
         let resources = label(&self.arguments.alertmanagerconfig_selector)?;
         let resources = watches.everywhere::<AlertmanagerConfig>(&resources, &events);
         let namespaces = label(&self.arguments.alertmanagerconfig_namespace_selector)?;
@@ -266,9 +266,9 @@ impl Component {
                 let namespaces = namespaces.as_ref();
                 namespaces.is_none_or(|namespaces| namespaces.contains_key(&place))
             });
-            let find = |reference: &Reference| references.find(reference);
+            let find = |reference: &ObjectReference| references.find(reference);
             let merged = merge(&self.common, &resources, &self.strategy, &find)?;
-            let read: HashSet<&Reference> = merged.read.iter().map(|(it, _)| it).collect();
+            let read: HashSet<&ObjectReference> = merged.read.iter().map(|(it, _)| it).collect();
             references.retain(|reference| read.contains(reference));
             if merged.is_early() {
                 board.changed().await;
@@ -289,7 +289,7 @@ impl Component {
             problems.clone_from(&merged.problems);
             let refused = problems.iter().filter_map(|(place, why)| {
                 let resource = resources.get(place)?;
-                Some(Refusal::new(&**resource, ACTION, why))
+                Some(RejectedResource::new(&**resource, ACTION, why))
             });
             refusals.are(refused.collect());
             let body = self.body(&merged)?;
@@ -327,7 +327,7 @@ impl Component {
     }
 
     /// Builds the request body. JSON is valid YAML.
-    fn body(&self, merged: &Merged) -> Result<Bytes, String> {
+    fn body(&self, merged: &MergedConfig) -> Result<Bytes, String> {
         let config = serde_json::to_string_pretty(&merged.config);
         let config = config.map_err(|error| error.to_string())?;
         let body = json!({
@@ -337,7 +337,7 @@ impl Component {
         Ok(body.to_string().into())
     }
 
-    fn report(&self, merged: &Merged, problem: Option<String>) {
+    fn report(&self, merged: &MergedConfig, problem: Option<String>) {
         let broken = merged.problems.iter().next();
         let broken = broken.map(|(place, why)| format!("AlertmanagerConfig {place}: {why}"));
         self.ctx.report(match problem.or(broken) {

@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use common::{
     ArgumentError,
-    ruler::{self, Database, Language, Naming, Ruler},
+    ruler::{self, NamespaceScheme, QueryLanguage, RulerBackend, RulerSyncer},
 };
 
 /// The component.
-pub type Component = Ruler<Mimir>;
+pub type Component = RulerSyncer<MimirRuler>;
 
 /// Arguments of `mimir.rules.kubernetes`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -55,20 +55,20 @@ impl Arguments {
 }
 
 /// Mimir's ruler.
-pub struct Mimir;
+pub struct MimirRuler;
 
-impl Database for Mimir {
+impl RulerBackend for MimirRuler {
     type Arguments = Arguments;
 
     const COUNTERS: [&'static str; 2] = ["mimir_rules_events", "mimir_rules_events_failed"];
-    const LANGUAGE: Language = Language::PromQl;
+    const LANGUAGE: QueryLanguage = QueryLanguage::PromQl;
 
     fn common(arguments: &Arguments) -> &ruler::Arguments {
         &arguments.common
     }
 
-    fn naming(arguments: &Arguments) -> Naming<'_> {
-        Naming {
+    fn naming(arguments: &Arguments) -> NamespaceScheme<'_> {
+        NamespaceScheme {
             prefix: &arguments.mimir_namespace_prefix,
             separator: &arguments.mimir_namespace_separator,
         }

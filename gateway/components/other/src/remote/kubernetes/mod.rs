@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use common::{
     ArgumentError,
     blocks::polled_url::polls,
-    kubernetes::{Access, ServerArguments, explain},
+    kubernetes::{ApiServerConfig, ServerArguments, explain},
 };
 use engine::graph::{ComponentContext, ComponentError, ErrorContext};
 use k8s_openapi::NamespaceResourceScope;
@@ -18,7 +18,7 @@ use syntax::OptionalSecret;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 
-use super::Kept;
+use super::CachedValue;
 
 /// The object to read and how to poll it.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -66,11 +66,11 @@ pub struct Exports {
 type Data = BTreeMap<String, OptionalSecret>;
 
 /// A periodically polled object.
-struct Polled {
+struct PolledObject {
     arguments: Arguments,
-    access: Access,
+    access: ApiServerConfig,
     client: OnceCell<Client>,
-    data: Kept<Data>,
+    data: CachedValue<Data>,
 }
 
 /// An object kind with a `data` field.
@@ -83,13 +83,13 @@ trait HasData:
     fn data(self) -> Data;
 }
 
-impl Polled {
+impl PolledObject {
     fn new(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             access: arguments.client.access()?,
             arguments,
             client: OnceCell::new(),
-            data: Kept::new(ctx),
+            data: CachedValue::new(ctx),
         })
     }
 
@@ -99,7 +99,7 @@ impl Polled {
     }
 
     async fn fetch<K: HasData>(&self) -> Result<(), ComponentError> {
-        self.data.set(self.ask::<K>().await?);
+        self.data.set(self.fetch_data::<K>().await?);
         Ok(())
     }
 
@@ -107,11 +107,11 @@ impl Polled {
         let polls = polls(self.arguments.poll_frequency);
         let follow = self
             .data
-            .follow(polls, stop, || self.ask::<K>(), || self.exports());
+            .follow(polls, stop, || self.fetch_data::<K>(), || self.exports());
         follow.await;
     }
 
-    async fn ask<K: HasData>(&self) -> Result<Data, ComponentError> {
+    async fn fetch_data<K: HasData>(&self) -> Result<Data, ComponentError> {
         let Arguments {
             name, namespace, ..
         } = &self.arguments;

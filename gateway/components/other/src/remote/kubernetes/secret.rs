@@ -14,10 +14,10 @@ use k8s_openapi::api::core::v1::Secret;
 use syntax::OptionalSecret;
 use tokio_util::sync::CancellationToken;
 
-use super::{Arguments, Data, Exports, HasData, Polled};
+use super::{Arguments, Data, Exports, HasData, PolledObject};
 
 /// Polls the Secret.
-pub struct Component(Polled);
+pub struct Component(PolledObject);
 
 impl HasData for Secret {
     fn data(self) -> Data {
@@ -33,7 +33,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        Polled::new(arguments, ctx).map(Self)
+        PolledObject::new(arguments, ctx).map(Self)
     }
 
     fn exports(&self) -> Exports {
@@ -46,7 +46,7 @@ impl graph::Component for Component {
     }
 }
 
-impl graph::Fetch for Component {
+impl graph::FetchExports for Component {
     async fn fetch(&self) -> Result<(), ComponentError> {
         self.0.fetch::<Secret>().await
     }

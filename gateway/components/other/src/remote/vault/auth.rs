@@ -10,7 +10,7 @@ use super::Component;
 
 /// An authentication method.
 #[derive(syntax::BlockEnum, Clone, Debug, PartialEq)]
-pub(super) enum Auth {
+pub(super) enum AuthMethod {
     /// Authenticates with `AppRole`.
     #[block("approle")]
     AppRole(AppRole),
@@ -112,7 +112,7 @@ pub(super) struct UserPass {
     username: String,
 }
 
-impl Auth {
+impl AuthMethod {
     /// Logs in and returns a client token.
     ///
     /// # Errors
@@ -150,7 +150,7 @@ impl Auth {
             Self::UserPass(user) => named(&user.mount_path, &user.username, &user.password),
         };
         let answer = vault
-            .ask(Method::PUT, &path, &Secret::default(), Some(&body))
+            .send_request(Method::PUT, &path, &Secret::default(), Some(&body))
             .await?;
         let token = answer["auth"]["client_token"].as_str();
         token
@@ -162,7 +162,7 @@ impl Auth {
 /// Unwraps a single-use wrapping token into the secret ID.
 async fn unwrapped(token: &Secret, vault: &Component) -> Result<Secret, String> {
     let path = "sys/wrapping/unwrap";
-    let answer = vault.ask(Method::PUT, path, token, None).await?;
+    let answer = vault.send_request(Method::PUT, path, token, None).await?;
     let secret = answer["data"]["secret_id"].as_str();
     secret
         .map(Secret::new)

@@ -8,10 +8,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use collectors::cloudwatch::{Api, Aws, AwsRequest, Role};
+use collectors::cloudwatch::{AssumedRole, AwsApi, AwsRequest, AwsTransport};
 use common::{
     blocks::http_client::HttpClientArguments,
-    sigv4::{Scope, Signer, Sigv4, endpoint},
+    sigv4::{CredentialScope, Sigv4, Sigv4Signer, endpoint},
 };
 use engine::{
     graph::ComponentError,
@@ -27,42 +27,42 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 
 /// The HTTP client, endpoints, and a signer for each role.
-struct Shared {
+struct SignedAwsTransport {
     client: Client,
-    signers: BTreeMap<Role, Signer>,
-    endpoints: Endpoints,
+    signers: BTreeMap<AssumedRole, Sigv4Signer>,
+    endpoints: AwsEndpoints,
 }
 
 /// Selects AWS endpoints.
 #[derive(Clone, Debug)]
-pub(super) struct Endpoints {
+pub(super) struct AwsEndpoints {
     /// Region to call STS in.
     pub(super) sts_region: String,
     /// Whether to use FIPS 140 endpoints.
     pub(super) is_fips: bool,
 }
 
-impl Endpoints {
+impl AwsEndpoints {
     /// Creates a client that can send requests as any of `roles`.
     ///
     /// # Errors
     /// Fails if a signer cannot be created or the proxy environment variables are invalid.
-    pub(super) fn aws(self, roles: &BTreeSet<Role>) -> Result<Aws, ComponentError> {
+    pub(super) fn aws(self, roles: &BTreeSet<AssumedRole>) -> Result<AwsTransport, ComponentError> {
         let signers = roles.iter().map(|role| {
             let names = (&*role.arn, &*role.external_id);
-            let signer = Signer::new(&Sigv4::of_role(&self.sts_region, names, self.is_fips))?;
+            let signer = Sigv4Signer::new(&Sigv4::of_role(&self.sts_region, names, self.is_fips))?;
             Ok::<_, String>((role.clone(), signer))
         });
         let client = HttpClientArguments {
             proxy_from_environment: true,
             ..HttpClientArguments::default()
         };
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SignedAwsTransport {
             signers: signers.collect::<Result<_, _>>()?,
             client: client.plain_client()?,
             endpoints: self,
         });
-        Ok(Aws::new(move |question| {
+        Ok(AwsTransport::new(move |question| {
             let shared = shared.clone();
             Box::pin(async move { Ok(shared.send_signed(question).await?) })
         }))
@@ -71,14 +71,14 @@ impl Endpoints {
     /// Returns the URL, the signing name and the region of an AWS API.
     fn of<'a>(
         &'a self,
-        api: Api,
+        api: AwsApi,
         region: &'a str,
         variable: impl Fn(&str) -> Option<String>,
     ) -> (String, &'static str, &'a str) {
         let (own, service, region, has_fips) = match api {
-            Api::CloudWatch => ("CLOUDWATCH", "monitoring", region, true),
-            Api::Tagging => ("RESOURCE_GROUPS_TAGGING_API", "tagging", region, false),
-            Api::Sts => ("STS", "sts", &*self.sts_region, true),
+            AwsApi::CloudWatch => ("CLOUDWATCH", "monitoring", region, true),
+            AwsApi::Tagging => ("RESOURCE_GROUPS_TAGGING_API", "tagging", region, false),
+            AwsApi::Sts => ("STS", "sts", &*self.sts_region, true),
         };
         let fips = if has_fips && self.is_fips {
             "-fips"
@@ -90,7 +90,7 @@ impl Endpoints {
     }
 }
 
-impl Shared {
+impl SignedAwsTransport {
     async fn send_signed(&self, question: AwsRequest) -> Result<Response<Bytes>, String> {
         let variable = |name: &str| env::var(name).ok();
         let (base, service, region) = self.endpoints.of(question.api, &question.region, variable);
@@ -101,7 +101,7 @@ impl Shared {
         let signer =
             signer.ok_or_else(|| format!("no credentials for role {}", question.role.arn))?;
         let now = SystemTime::now();
-        let scope = Scope {
+        let scope = CredentialScope {
             region: region.to_owned(),
             service: service.to_owned(),
         };
@@ -109,9 +109,9 @@ impl Shared {
         let mut headers = signed?;
         headers.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
         let kind = match question.api {
-            Api::CloudWatch => "application/x-amz-json-1.0",
-            Api::Tagging => "application/x-amz-json-1.1",
-            Api::Sts => "application/x-www-form-urlencoded; charset=utf-8",
+            AwsApi::CloudWatch => "application/x-amz-json-1.0",
+            AwsApi::Tagging => "application/x-amz-json-1.1",
+            AwsApi::Sts => "application/x-www-form-urlencoded; charset=utf-8",
         };
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
         if let Some(target) = question.target {
@@ -135,24 +135,24 @@ mod tests {
 
     #[test]
     fn resolves_endpoint_of_each_api() {
-        let endpoints = Endpoints {
+        let endpoints = AwsEndpoints {
             sts_region: "us-east-1".to_owned(),
             is_fips: true,
         };
         let url = |api, region| endpoints.of(api, region, |_| None).0;
         for (api, region, expected) in [
             (
-                Api::CloudWatch,
+                AwsApi::CloudWatch,
                 "us-west-2",
                 "https://monitoring-fips.us-west-2.amazonaws.com",
             ),
             (
-                Api::Tagging,
+                AwsApi::Tagging,
                 "cn-north-1",
                 "https://tagging.cn-north-1.amazonaws.com.cn",
             ),
             (
-                Api::Sts,
+                AwsApi::Sts,
                 "us-west-2",
                 "https://sts-fips.us-east-1.amazonaws.com",
             ),
@@ -162,7 +162,7 @@ mod tests {
         let own =
             |name: &str| (name == "AWS_ENDPOINT_URL").then(|| "http://127.0.0.1:1".to_owned());
         assert_eq!(
-            endpoints.of(Api::Tagging, "eu-west-1", own),
+            endpoints.of(AwsApi::Tagging, "eu-west-1", own),
             ("http://127.0.0.1:1".to_owned(), "tagging", "eu-west-1")
         );
     }

@@ -9,10 +9,10 @@ use std::{
     time::Duration,
 };
 
-use collectors::statsd::{Relay, Statsd};
+use collectors::statsd::{RelayBuffer, StatsdAggregator};
 use engine::{
     graph::{ComponentContext, ComponentError},
-    net::{Address, Listener, listener::Stream},
+    net::{Address, Listener, listener::AcceptedStream},
 };
 use futures::future::{OptionFuture, try_join4};
 use socket2::SockRef;
@@ -35,20 +35,20 @@ const RELAY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The destinations of received lines.
 struct LineSinks {
-    statsd: Arc<Statsd>,
+    statsd: Arc<StatsdAggregator>,
     copies: Option<RelaySocket>,
 }
 
 /// Relays all lines to another StatsD server.
 struct RelaySocket {
     socket: UdpSocket,
-    waiting: Mutex<Relay>,
+    waiting: Mutex<RelayBuffer>,
 }
 
 /// Runs all configured listeners.
 pub(super) async fn run(
     arguments: &Arguments,
-    statsd: &Arc<Statsd>,
+    statsd: &Arc<StatsdAggregator>,
     ctx: &ComponentContext,
 ) -> Result<(), ComponentError> {
     let udp = open(ctx, &arguments.listen_udp, Address::Udp).await?;
@@ -56,7 +56,7 @@ pub(super) async fn run(
     let unixgram = Some(&arguments.listen_unixgram).filter(|path| !path.is_empty());
     let mode = arguments.mode().unwrap_or_default();
     let unixgram = unixgram
-        .map(|path| Unixgram::bind(path.into(), mode))
+        .map(|path| UnixgramSocket::bind(path.into(), mode))
         .transpose()?;
     if let (Some(socket), Ok(bytes @ 1..)) = (
         udp.as_ref().and_then(Listener::datagrams),
@@ -127,12 +127,12 @@ async fn datagrams(listener: &Listener, sinks: &LineSinks) -> Result<(), String>
 }
 
 /// A Unix datagram socket whose file is removed on drop.
-struct Unixgram {
+struct UnixgramSocket {
     socket: UnixDatagram,
     path: PathBuf,
 }
 
-impl Unixgram {
+impl UnixgramSocket {
     fn bind(path: PathBuf, mode: u32) -> Result<Self, String> {
         let failed = |error: std::io::Error| {
             let advice = match error.kind() {
@@ -171,7 +171,7 @@ impl Unixgram {
     }
 }
 
-impl Drop for Unixgram {
+impl Drop for UnixgramSocket {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path);
     }
@@ -197,7 +197,7 @@ async fn connections(listener: &Listener, sinks: &Arc<LineSinks>) -> Result<(), 
     }
 }
 
-async fn connection(mut stream: Stream, sinks: &LineSinks) {
+async fn connection(mut stream: AcceptedStream, sinks: &LineSinks) {
     let mut buffer: Vec<u8> = Vec::with_capacity(BYTES_MAX);
     loop {
         match stream.read_buf(&mut buffer).await {
@@ -242,7 +242,7 @@ impl RelaySocket {
         let socket = UdpSocket::bind(own).await.map_err(failed)?;
         socket.connect(address).await.map_err(failed)?;
         let length = usize::try_from(arguments.relay_packet_length).unwrap_or_default();
-        let waiting = Mutex::new(Relay::new(length));
+        let waiting = Mutex::new(RelayBuffer::new(length));
         Ok(Some(Self { socket, waiting }))
     }
 
@@ -255,7 +255,7 @@ impl RelaySocket {
     async fn flush_periodically(&self) -> Result<(), String> {
         loop {
             tokio::time::sleep(RELAY_INTERVAL).await;
-            let rest = self.waiting(Relay::flush);
+            let rest = self.waiting(RelayBuffer::flush);
             if !rest.is_empty() {
                 self.send(&rest).await;
             }
@@ -267,7 +267,7 @@ impl RelaySocket {
         let _ = self.socket.send(datagram).await;
     }
 
-    fn waiting<T>(&self, action: impl FnOnce(&mut Relay) -> T) -> T {
+    fn waiting<T>(&self, action: impl FnOnce(&mut RelayBuffer) -> T) -> T {
         action(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -9,13 +9,13 @@ use super::super::{
     classic::{HistogramRole, PendingHistogram},
     limits::ScrapeError,
 };
-use super::{Collector, EncodedExemplar};
+use super::{EncodedExemplar, ScrapeCollector};
 
 /// First byte of the cache key of a converted histogram. It is invalid in UTF-8, so it cannot
 /// collide with a scraped series.
 const GATHERED: u8 = 0xfe;
 
-impl Collector {
+impl ScrapeCollector {
     pub(super) fn histogram(&mut self, histogram: &Histogram<'_>) -> Result<(), ScrapeError> {
         self.end_classic()?;
         self.release(None);

@@ -10,17 +10,17 @@ use protos::{
 };
 
 use super::{
-    super::limits::{SCHEMA_MAX, Validation},
+    super::limits::{NameValidation, SCHEMA_MAX},
     *,
 };
 
-fn settings() -> Settings {
+fn settings() -> CollectorSettings {
     let label = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-    Settings {
+    CollectorSettings {
         target: Arc::from([label("instance", "h:1"), label("job", "test")]),
         discovered: Arc::from([]),
         honor_labels: false,
-        rules: Rules::default(),
+        rules: RelabelRules::default(),
         honor_metadata: false,
         type_labels: false,
         to_native: false,
@@ -29,12 +29,12 @@ fn settings() -> Settings {
         honor_timestamps: true,
         track_timestamps: false,
         families: Arc::default(),
-        limits: Limits {
+        limits: ScrapeLimits {
             samples: 0,
             labels: 0,
             name_bytes: 0,
             value_bytes: 0,
-            validation: Validation::Legacy,
+            validation: NameValidation::Legacy,
             buckets: 0,
             schema: SCHEMA_MAX,
         },
@@ -43,7 +43,7 @@ fn settings() -> Settings {
 
 /// Processes a response, and returns the resulting series as sorted lines.
 fn scrape(
-    collector: &mut Collector,
+    collector: &mut ScrapeCollector,
     time: i64,
     text: &str,
 ) -> (Result<(), String>, ScrapeCounts, Vec<String>) {
@@ -51,7 +51,7 @@ fn scrape(
 }
 
 fn collect(
-    collector: &mut Collector,
+    collector: &mut ScrapeCollector,
     time: i64,
     text: &str,
     format: Format,
@@ -69,7 +69,7 @@ fn collect(
             let Some(entry) = entry.map_err(|error| error.to_string())? else {
                 return Ok(());
             };
-            collector.take(&entry)?;
+            collector.add_entry(&entry)?;
         }
     })();
     let (result, counts) = match result.and_then(|()| collector.succeed()) {
@@ -123,7 +123,7 @@ fn lines(body: &[u8]) -> Vec<String> {
 
 #[test]
 fn missing_series_go_stale_and_can_return() {
-    let mut collector = Collector::new(settings());
+    let mut collector = ScrapeCollector::new(settings());
     let (_, counts, lines) = scrape(&mut collector, 1000, "a 1\nb 2\n");
     assert_eq!(lines, ["a 1@1000", "b 2@1000"]);
     assert_eq!((counts.scraped, counts.relabelled, counts.added), (2, 2, 2));
@@ -139,28 +139,28 @@ fn missing_series_go_stale_and_can_return() {
 
 #[test]
 fn relabeling_skips_report_series() {
-    use engine::relabel::{Action, Rule};
+    use engine::relabel::{RelabelAction, RelabelRule};
 
     let rule = |action, source: &str, regex: &str, target: &str| {
-        let settings = engine::relabel::Settings {
+        let settings = engine::relabel::RuleSettings {
             action,
             source_labels: vec![source.to_owned()],
             regex: regex.to_owned(),
             target_label: target.to_owned(),
             ..Default::default()
         };
-        Rule::new(settings).unwrap()
+        RelabelRule::new(settings).unwrap()
     };
-    let rules = Rules::new([
-        rule(Action::Drop, NAME, "b|up", ""),
-        rule(Action::Replace, "job", "(.*)", "from"),
+    let rules = RelabelRules::new([
+        rule(RelabelAction::Drop, NAME, "b|up", ""),
+        rule(RelabelAction::Replace, "job", "(.*)", "from"),
     ]);
-    let with = Settings {
+    let with = CollectorSettings {
         rules,
         ..settings()
     };
-    assert!(!Collector::new(settings()).writes_as(&with));
-    let mut collector = Collector::new(with);
+    assert!(!ScrapeCollector::new(settings()).writes_as(&with));
+    let mut collector = ScrapeCollector::new(with);
     for time in [1000, 2000] {
         let (_, counts, lines) = scrape(&mut collector, time, "a 1\nb 2\n");
         assert_eq!(lines, [format!("a,from=test 1@{time}")]);
@@ -169,14 +169,14 @@ fn relabeling_skips_report_series() {
     let (_, _, ended) = scrape(&mut collector, 3000, "");
     assert_eq!(ended, ["a,from=test stale@3000"]);
     collector.begin(4000);
-    collector.report(&Report::default(), &ScrapeCounts::default());
+    collector.report(&ScrapeReport::default(), &ScrapeCounts::default());
     let reported = lines(&collector.written().0);
     assert_eq!(reported.last().unwrap(), "up 0@4000");
 }
 
 #[test]
 fn failed_scrape_marks_all_series_stale() {
-    let mut collector = Collector::new(settings());
+    let mut collector = ScrapeCollector::new(settings());
     let _ = scrape(&mut collector, 1000, "a 1\nb 2\n");
     let (result, counts, lines) = scrape(&mut collector, 2000, "a 5\nb x\n");
     assert!(result.unwrap_err().contains("line 2, column 3"));
@@ -191,12 +191,12 @@ fn failed_scrape_marks_all_series_stale() {
 
 #[test]
 fn handoff_marks_only_missing_series_stale() {
-    let mut old = Collector::new(settings());
+    let mut old = ScrapeCollector::new(settings());
     let _ = scrape(&mut old, 1000, "a 1\nb 1\ngone 1\n");
     let left = old.hand_off();
     assert_eq!(left.len(), 3);
 
-    let mut new = Collector::new(settings());
+    let mut new = ScrapeCollector::new(settings());
     new.inherit(left.clone());
     assert_eq!(
         new.hand_off(),
@@ -213,20 +213,20 @@ fn handoff_marks_only_missing_series_stale() {
     assert_eq!(lines, ["a 3@3000", "b stale@3000", "c 3@3000"]);
 
     // The handoff arrives after the first scrape.
-    let mut late = Collector::new(settings());
+    let mut late = ScrapeCollector::new(settings());
     let _ = scrape(&mut late, 2000, "a 2\nb 2\n");
     late.inherit(left.clone());
     let (_, _, lines) = scrape(&mut late, 3000, "b 3\n");
     assert_eq!(lines, ["a stale@3000", "b 3@3000", "gone stale@3000"]);
 
     // The target moves again before the next scrape: each series is handed off once.
-    let mut passing = Collector::new(settings());
+    let mut passing = ScrapeCollector::new(settings());
     let _ = scrape(&mut passing, 2000, "a 2\nb 2\n");
     passing.inherit(left.clone());
     assert_eq!(passing.hand_off().len(), left.len());
 
     // The first scrape fails.
-    let mut failed = Collector::new(settings());
+    let mut failed = ScrapeCollector::new(settings());
     failed.inherit(left);
     let (_, _, lines) = scrape(&mut failed, 2000, "a x\n");
     assert_eq!(lines, ["a stale@2000", "b stale@2000", "gone stale@2000"]);
@@ -235,7 +235,7 @@ fn handoff_marks_only_missing_series_stale() {
 #[test]
 fn honor_timestamps_and_their_staleness() {
     let with = |honor_timestamps, track_timestamps| {
-        let mut collector = Collector::new(Settings {
+        let mut collector = ScrapeCollector::new(CollectorSettings {
             honor_timestamps,
             track_timestamps,
             ..settings()
@@ -258,7 +258,7 @@ fn honor_timestamps_and_their_staleness() {
             vec!["a stale@20000".to_owned()]
         )
     );
-    let mut collector = Collector::new(settings());
+    let mut collector = ScrapeCollector::new(settings());
     let (_, counts, lines) = scrape(&mut collector, 1000, "a 1 602\na 2\na 3\n");
     assert_eq!(
         lines,
@@ -273,7 +273,7 @@ fn honor_timestamps_and_their_staleness() {
 fn honor_labels_resolves_conflicts() {
     let text = "a{job=\"own\",exported_job=\"x\",b=\"\"} 1\n";
     let labels = |honor_labels| {
-        let mut collector = Collector::new(Settings {
+        let mut collector = ScrapeCollector::new(CollectorSettings {
             honor_labels,
             ..settings()
         });
@@ -281,7 +281,7 @@ fn honor_labels_resolves_conflicts() {
         let mut parser = Parser::new(Format::Text, Options::default());
         parser.feed(text.as_bytes());
         let entry = parser.next().unwrap().unwrap();
-        collector.take(&entry).unwrap();
+        collector.add_entry(&entry).unwrap();
         collector.succeed().unwrap();
         let request = WriteRequest::decode(&collector.written().0[..]).unwrap();
         let labels = request.timeseries[0].labels.iter();
@@ -307,10 +307,10 @@ fn honor_labels_resolves_conflicts() {
 
 #[test]
 fn exceeded_limit_fails_the_scrape() {
-    let with = |change: fn(&mut Limits), text: &str| {
+    let with = |change: fn(&mut ScrapeLimits), text: &str| {
         let mut settings = settings();
         change(&mut settings.limits);
-        let mut collector = Collector::new(settings);
+        let mut collector = ScrapeCollector::new(settings);
         scrape(&mut collector, 1000, text).0.unwrap_err()
     };
     assert!(with(|limits| limits.samples = 1, "a 1\nb 1\n").contains("sample_limit = 1"));
@@ -321,7 +321,7 @@ fn exceeded_limit_fails_the_scrape() {
 
 #[test]
 fn lowered_limit_applies_to_cached_series() {
-    let mut collector = Collector::new(settings());
+    let mut collector = ScrapeCollector::new(settings());
     scrape(&mut collector, 1000, "a{b=\"c\"} 1\n").0.unwrap();
     let mut lower = settings();
     lower.limits.labels = 3;
@@ -333,7 +333,7 @@ fn lowered_limit_applies_to_cached_series() {
 
 #[test]
 fn exemplars_are_forwarded_once() {
-    let mut collector = Collector::new(settings());
+    let mut collector = ScrapeCollector::new(settings());
     let text = "a_total 1 # {t=\"x\"} 0.5 1\n";
     let (_, _, lines) = scrape(&mut collector, 1000, text);
     assert_eq!(lines, ["a_total 1@1000 # 0.5@1000"]);
@@ -349,9 +349,9 @@ fn exemplars_are_forwarded_once() {
 
 #[test]
 fn report_series_go_stale_with_the_target() {
-    let mut collector = Collector::new(settings());
+    let mut collector = ScrapeCollector::new(settings());
     let (_, counts, _) = scrape(&mut collector, 1000, "a 1\n");
-    let report = Report {
+    let report = ScrapeReport {
         is_up: true,
         seconds: 0.25,
         extra: Some(ExtraMetrics {
@@ -395,7 +395,7 @@ const HISTOGRAM: &str = "# TYPE h histogram\nh_bucket{le=\"1\"} 1 # {t=\"x\"} 0.
 #[test]
 fn classic_histograms_become_native_ones() {
     let with = |keeps_classic| {
-        Collector::new(Settings {
+        ScrapeCollector::new(CollectorSettings {
             to_native: true,
             keeps_classic,
             ..settings()
@@ -460,8 +460,8 @@ fn native_histogram_takes_precedence_over_conversion() {
         }],
         ..client::MetricFamily::default()
     };
-    let read = |settings: Settings, classic_histograms| {
-        let mut collector = Collector::new(settings);
+    let read = |settings: CollectorSettings, classic_histograms| {
+        let mut collector = ScrapeCollector::new(settings);
         collector.begin(1000);
         let options = Options {
             classic_histograms,
@@ -471,13 +471,15 @@ fn native_histogram_takes_precedence_over_conversion() {
         parser.feed(&family.encode_length_delimited_to_vec());
         parser.finish();
         while let Some(entry) = parser.next().unwrap() {
-            collector.take(&entry).map_err(|failure| failure.message)?;
+            collector
+                .add_entry(&entry)
+                .map_err(|failure| failure.message)?;
         }
         let succeeded = collector.succeed();
         succeeded.map_err(|failure| failure.message)?;
         Ok::<_, String>(lines(&collector.written().0))
     };
-    let both = Settings {
+    let both = CollectorSettings {
         to_native: true,
         keeps_classic: true,
         ..settings()
@@ -503,12 +505,12 @@ fn native_histogram_takes_precedence_over_conversion() {
 
 #[test]
 fn a_histogram_with_too_many_buckets_fails_the_scrape() {
-    let mut settings = Settings {
+    let mut settings = CollectorSettings {
         to_native: true,
         ..settings()
     };
     settings.limits.buckets = 1;
-    let (result, _, lines) = scrape(&mut Collector::new(settings), 1000, HISTOGRAM);
+    let (result, _, lines) = scrape(&mut ScrapeCollector::new(settings), 1000, HISTOGRAM);
     assert!(
         result
             .unwrap_err()
@@ -519,7 +521,7 @@ fn a_histogram_with_too_many_buckets_fails_the_scrape() {
 
 #[test]
 fn types_and_units_become_labels() {
-    let mut collector = Collector::new(Settings {
+    let mut collector = ScrapeCollector::new(CollectorSettings {
         type_labels: true,
         ..settings()
     });
@@ -540,7 +542,7 @@ fn types_and_units_become_labels() {
 fn metadata_is_always_tracked_and_optionally_forwarded() {
     let text = "# TYPE a counter\n# HELP a It counts.\na_total 1\n";
     for honor_metadata in [false, true] {
-        let mut collector = Collector::new(Settings {
+        let mut collector = ScrapeCollector::new(CollectorSettings {
             honor_metadata,
             ..settings()
         });
@@ -548,7 +550,7 @@ fn metadata_is_always_tracked_and_optionally_forwarded() {
         let mut parser = Parser::new(Format::OpenMetrics, Options::default());
         parser.feed(text.as_bytes());
         while let Some(entry) = parser.next().unwrap() {
-            collector.take(&entry).unwrap();
+            collector.add_entry(&entry).unwrap();
         }
         collector.succeed().unwrap();
         let request = WriteRequest::decode(&collector.written().0[..]).unwrap();
@@ -571,7 +573,7 @@ fn metadata_is_always_tracked_and_optionally_forwarded() {
 
 #[test]
 fn zero_sample_is_inserted_at_start_timestamp() {
-    let mut collector = Collector::new(Settings {
+    let mut collector = ScrapeCollector::new(CollectorSettings {
         zeros_since: Some(500),
         ..settings()
     });

@@ -18,34 +18,36 @@ use tokio::{
 
 use super::{
     address,
-    report::{Gauge, Report, Step},
-    settings::{Check, Pattern, PatternError, Protocol, SettingsError, null_as_default},
+    report::{ProbeGauge, ProbeReport, ProbeStep},
+    settings::{
+        IpProtocol, PatternError, RegexPattern, SettingsError, ValidateSettings, null_as_default,
+    },
     tcp::{SocketError, connect, source_address, split},
     tls::{TlsError, TlsSettings, encrypt},
 };
 use crate::BoxError;
 
-const DURATION: Gauge = Gauge::new(
+const DURATION: ProbeGauge = ProbeGauge::new(
     "probe_dns_duration_seconds",
     "Time spent in each phase of the DNS query, in seconds.",
 );
-const ANSWERS: Gauge = Gauge::new(
+const ANSWERS: ProbeGauge = ProbeGauge::new(
     "probe_dns_answer_rrs",
     "Number of records in the answer section.",
 );
-const AUTHORITIES: Gauge = Gauge::new(
+const AUTHORITIES: ProbeGauge = ProbeGauge::new(
     "probe_dns_authority_rrs",
     "Number of records in the authority section.",
 );
-const ADDITIONALS: Gauge = Gauge::new(
+const ADDITIONALS: ProbeGauge = ProbeGauge::new(
     "probe_dns_additional_rrs",
     "Number of records in the additional section.",
 );
-const SUCCEEDED: Gauge = Gauge::new(
+const SUCCEEDED: ProbeGauge = ProbeGauge::new(
     "probe_dns_query_succeeded",
     "Whether the DNS server responded to the query.",
 );
-const SERIAL: Gauge = Gauge::new(
+const SERIAL: ProbeGauge = ProbeGauge::new(
     "probe_dns_serial",
     "Serial number in the zone's SOA record.",
 );
@@ -129,11 +131,11 @@ pub(super) struct DnsSettings {
     #[serde(deserialize_with = "null_as_default")]
     valid_rcodes: Vec<String>,
     #[serde(deserialize_with = "null_as_default")]
-    validate_answer_rrs: Rules,
+    validate_answer_rrs: RecordValidator,
     #[serde(deserialize_with = "null_as_default")]
-    validate_authority_rrs: Rules,
+    validate_authority_rrs: RecordValidator,
     #[serde(deserialize_with = "null_as_default")]
-    validate_additional_rrs: Rules,
+    validate_additional_rrs: RecordValidator,
 }
 
 impl Default for DnsSettings {
@@ -150,14 +152,14 @@ impl Default for DnsSettings {
             query_type: String::new(),
             recursion_desired: true,
             valid_rcodes: Vec::new(),
-            validate_answer_rrs: Rules::default(),
-            validate_authority_rrs: Rules::default(),
-            validate_additional_rrs: Rules::default(),
+            validate_answer_rrs: RecordValidator::default(),
+            validate_authority_rrs: RecordValidator::default(),
+            validate_additional_rrs: RecordValidator::default(),
         }
     }
 }
 
-impl Check for DnsSettings {
+impl ValidateSettings for DnsSettings {
     fn check(&self) -> Result<(), SettingsError> {
         self.tls_config.check()?;
         if self.query_name.is_empty() {
@@ -177,7 +179,11 @@ impl Check for DnsSettings {
 }
 
 impl DnsSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), DnsError> {
+    pub(super) async fn probe(
+        &self,
+        target: &str,
+        report: &mut ProbeReport,
+    ) -> Result<(), DnsError> {
         for phase in ["resolve", "connect", "request"] {
             report.add(&DURATION, phase, 0.0);
         }
@@ -186,7 +192,7 @@ impl DnsSettings {
         }
         let usual = if self.dns_over_tls { 853 } else { 53 };
         let (host, port) = split(target).unwrap_or((target, usual));
-        let protocol = Protocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
+        let protocol = IpProtocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
         let (mut address, took) = address::find(host, &protocol, report).await?;
         address.set_port(port);
         report.add(&DURATION, "resolve", took.as_secs_f64());
@@ -242,18 +248,18 @@ impl DnsSettings {
         address: SocketAddr,
         host: &str,
         question: &Message,
-        report: &mut Report,
+        report: &mut ProbeReport,
     ) -> Result<(Message, Duration), DnsError> {
         let id = question.metadata.id;
         let question = question
             .to_vec()
             .map_err(|error| DnsError::Encode(error.into()))?;
         if self.transport_protocol != "tcp" {
-            report.begin(Step::Answer);
+            report.begin(ProbeStep::Answer);
             return exchange_udp(address, &self.source_ip_address, &question, id).await;
         }
         let stream = connect(address, &self.source_ip_address).await?;
-        report.begin(Step::Answer);
+        report.begin(ProbeStep::Answer);
         if !self.dns_over_tls {
             return exchange_tcp(stream, &question, id).await;
         }
@@ -261,7 +267,7 @@ impl DnsSettings {
         exchange_tcp(stream, &question, id).await
     }
 
-    fn validate(&self, answer: &Message, report: &mut Report) -> Result<(), DnsError> {
+    fn validate(&self, answer: &Message, report: &mut ProbeReport) -> Result<(), DnsError> {
         // hickory stores the EDNS record separately, but it counts as an additional record.
         let options = usize::from(answer.edns.is_some());
         report.set(&ANSWERS, answer.answers.len() as f64);
@@ -374,7 +380,7 @@ fn read(bytes: &[u8]) -> Result<Message, DnsError> {
 /// Regular expression checks for the records of one section.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Rules {
+struct RecordValidator {
     #[serde(deserialize_with = "null_as_default")]
     fail_if_matches_regexp: Vec<String>,
     #[serde(deserialize_with = "null_as_default")]
@@ -385,7 +391,7 @@ struct Rules {
     fail_if_none_matches_regexp: Vec<String>,
 }
 
-impl Rules {
+impl RecordValidator {
     fn validate(&self, records: &[Record]) -> Result<(), RecordsError> {
         let texts: Vec<String> = records.iter().map(records::text).collect();
         self.validate_records(&texts)
@@ -410,7 +416,7 @@ impl Rules {
         // Counts the matching records for each expression.
         let count = |patterns: &[String]| -> Result<Vec<usize>, RecordsError> {
             let count = |pattern: &String| {
-                let pattern = Pattern::new(pattern)?;
+                let pattern = RegexPattern::new(pattern)?;
                 let matching = records
                     .iter()
                     .filter(|record| pattern.is_match(record.as_bytes()));
@@ -463,7 +469,7 @@ mod tests {
         ];
         for (rules, expected) in table {
             let [matches, all, not, none] = rules.map(patterns);
-            let rules = Rules {
+            let rules = RecordValidator {
                 fail_if_matches_regexp: matches,
                 fail_if_all_match_regexp: all,
                 fail_if_not_matches_regexp: not,

@@ -31,9 +31,9 @@ use url::Url;
 use super::{
     super::{
         address,
-        report::Report,
+        report::ProbeReport,
         tcp,
-        tls::{Handshake, TlsError, TlsSettings, encrypt},
+        tls::{HandshakeResult, TlsError, TlsSettings, encrypt},
     },
     proxy::{ProxyError, ProxySettings},
 };
@@ -76,16 +76,16 @@ type Stream = Box<dyn ReadWrite>;
 
 /// Connection settings of an HTTP probe.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Dialer<'a> {
+pub(super) struct ProbeDialer<'a> {
     pub(super) tls: &'a TlsSettings,
     pub(super) proxy: ProxySettings<'a>,
     pub(super) offers_http2: bool,
 }
 
 /// A connection for one request.
-pub(super) struct Connection {
-    sender: Sender,
-    pub(super) handshake: Option<Handshake>,
+pub(super) struct ProbeConnection {
+    sender: RequestSender,
+    pub(super) handshake: Option<HandshakeResult>,
     /// Time to connect, excluding TLS.
     pub(super) connect: Duration,
     pub(super) tls: Duration,
@@ -98,12 +98,12 @@ pub(super) struct Connection {
 /// hyper's default is 100. Go limits only the total size of the headers.
 const MAX_RESPONSE_HEADERS: usize = 4096;
 
-enum Sender {
+enum RequestSender {
     Http1(http1::SendRequest<Full<Bytes>>),
     Http2(http2::SendRequest<Full<Bytes>>),
 }
 
-impl Dialer<'_> {
+impl ProbeDialer<'_> {
     /// Connects to the first reachable address for `url`. `name` is the name to verify the
     /// certificate against.
     pub(super) async fn open(
@@ -111,8 +111,8 @@ impl Dialer<'_> {
         url: &Url,
         addresses: &[SocketAddr],
         name: &str,
-        report: &mut Report,
-    ) -> Result<Connection, ConnectionError> {
+        report: &mut ProbeReport,
+    ) -> Result<ProbeConnection, ConnectionError> {
         let begun = Instant::now();
         let route = self.proxy.route(url)?;
         let is_secure = url.scheme() == "https";
@@ -155,7 +155,7 @@ impl Dialer<'_> {
             None => Duration::ZERO,
         };
         let (sender, driver) = http_handshake(stream, is_http2).await?;
-        Ok(Connection {
+        Ok(ProbeConnection {
             sender,
             handshake,
             connect,
@@ -177,7 +177,7 @@ impl Dialer<'_> {
             return Ok(Box::new(stream));
         }
         // Discard the metrics about the proxy's certificate.
-        let mut report = Report::default();
+        let mut report = ProbeReport::default();
         let mut settings = self.tls.clone();
         settings.server_name.clear();
         let encrypted = encrypt(stream, &settings, host, &[], &mut report).await?;
@@ -220,7 +220,7 @@ impl Dialer<'_> {
     }
 }
 
-impl Connection {
+impl ProbeConnection {
     /// Sends a request and waits for the response headers. `host` is the value of the `Host`
     /// header.
     pub(super) async fn send(
@@ -234,7 +234,7 @@ impl Connection {
             (path, Some(query)) => format!("{path}?{query}"),
         };
         let whole = format!("{}://{host}{path}", url.scheme());
-        let is_whole = self.forwarder.is_some() || matches!(self.sender, Sender::Http2(_));
+        let is_whole = self.forwarder.is_some() || matches!(self.sender, RequestSender::Http2(_));
         let uri = if is_whole { whole } else { path };
         *request.uri_mut() = uri.parse().map_err(|_| ConnectionError::RequestUri(uri))?;
         if let Some(authorization) = self.forwarder.as_ref().and_then(Intercept::basic_auth) {
@@ -242,8 +242,8 @@ impl Connection {
             headers.insert(header::PROXY_AUTHORIZATION, authorization.clone());
         }
         let answer = match &mut self.sender {
-            Sender::Http2(sender) => sender.send_request(request).await,
-            Sender::Http1(sender) => {
+            RequestSender::Http2(sender) => sender.send_request(request).await,
+            RequestSender::Http1(sender) => {
                 let host = HeaderValue::from_str(host)
                     .map_err(|_| ConnectionError::HostHeader(host.to_owned()))?;
                 let headers = request.headers_mut();
@@ -295,14 +295,14 @@ fn place(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, ConnectionError> {
 async fn http_handshake(
     stream: Stream,
     is_http2: bool,
-) -> Result<(Sender, JoinSet<()>), ConnectionError> {
+) -> Result<(RequestSender, JoinSet<()>), ConnectionError> {
     let mut driver = JoinSet::new();
     let stream = TokioIo::new(stream);
     let sender = if is_http2 {
         let speaking = http2::handshake(TokioExecutor::new(), stream).await;
         let (sender, connection) = speaking.map_err(ConnectionError::Handshake)?;
         driver.spawn(async { drop(connection.await) });
-        Sender::Http2(sender)
+        RequestSender::Http2(sender)
     } else {
         let mut builder = http1::Builder::new();
         // Accept the malformed response headers that Go's client accepts.
@@ -314,7 +314,7 @@ async fn http_handshake(
         let speaking = builder.handshake(stream).await;
         let (sender, connection) = speaking.map_err(ConnectionError::Handshake)?;
         driver.spawn(async { drop(connection.await) });
-        Sender::Http1(sender)
+        RequestSender::Http1(sender)
     };
     Ok((sender, driver))
 }

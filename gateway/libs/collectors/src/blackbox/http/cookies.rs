@@ -7,7 +7,7 @@ use url::Url;
 const COOKIES_MAX: usize = 50;
 
 #[derive(Debug, Default)]
-pub(super) struct Jar(Vec<Cookie>);
+pub(super) struct CookieJar(Vec<Cookie>);
 
 #[derive(Debug)]
 struct Cookie {
@@ -21,7 +21,7 @@ struct Cookie {
     is_secure: bool,
 }
 
-impl Jar {
+impl CookieJar {
     /// Stores the cookies of a response from `url`.
     pub(super) fn keep(&mut self, url: &Url, headers: &HeaderMap) {
         let lines = headers.get_all(header::SET_COOKIE).iter();
@@ -119,7 +119,7 @@ mod tests {
         for (line, url, expected) in table {
             let mut headers = HeaderMap::new();
             headers.append(header::SET_COOKIE, HeaderValue::from_static(line));
-            let mut jar = Jar::default();
+            let mut jar = CookieJar::default();
             jar.keep(&"https://x.example/login/".parse().unwrap(), &headers);
             let found = jar.header(&url.parse().unwrap());
             let found = found.map_or(String::new(), |found| found.to_str().unwrap().to_owned());

@@ -11,11 +11,11 @@ use url::{Url, form_urlencoded};
 use super::{
     super::{
         address,
-        report::Report,
+        report::ProbeReport,
         settings::{FileError, secret_or_file},
     },
     body,
-    connection::{ConnectionError, Dialer},
+    connection::{ConnectionError, ProbeDialer},
     settings::{HttpSettings, OAuth2},
 };
 
@@ -92,7 +92,7 @@ fn header(kind: &str, credentials: &str) -> Result<HeaderValue, CredentialsError
 
 /// An OAuth 2.0 token response.
 #[derive(Deserialize)]
-struct Token {
+struct TokenResponse {
     access_token: String,
 }
 
@@ -143,12 +143,12 @@ async fn request_token(
     }
     let host = url.host_str().unwrap_or_default();
     let addresses = address::lookup(host.trim_matches(['[', ']'])).await?;
-    let dialer = Dialer {
+    let dialer = ProbeDialer {
         tls: &client.tls_config,
         proxy: client.proxy(),
         offers_http2: true,
     };
-    let mut report = Report::default();
+    let mut report = ProbeReport::default();
     let mut connection = dialer.open(&url, &addresses, host, &mut report).await?;
     let authority = super::authority(&url);
     let answer = connection.send(request, &url, &authority).await?;
@@ -157,7 +157,7 @@ async fn request_token(
         return Err(CredentialsError::Status(status));
     }
     let body = body::read(answer.into_body(), "", TOKEN_BYTES, true).await;
-    let token: Result<Token, _> = serde_json::from_slice(&body.text);
+    let token: Result<TokenResponse, _> = serde_json::from_slice(&body.text);
     let token = token.map_err(|_| CredentialsError::NoToken)?;
     Ok(token.access_token)
 }

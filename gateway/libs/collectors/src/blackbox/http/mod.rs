@@ -21,40 +21,42 @@ use url::Url;
 pub(super) use settings::HttpSettings;
 
 use self::{
-    connection::{Connection, Dialer},
-    cookies::Jar,
+    connection::{ProbeConnection, ProbeDialer},
+    cookies::CookieJar,
     settings::HeaderRule,
 };
 use super::{
     address,
-    report::{Gauge, Report, Step},
-    settings::{FileError, Pattern, Protocol},
+    report::{ProbeGauge, ProbeReport, ProbeStep},
+    settings::{FileError, IpProtocol, RegexPattern},
 };
 
-const DURATION: Gauge = Gauge::new(
+const DURATION: ProbeGauge = ProbeGauge::new(
     "probe_http_duration_seconds",
     "Time spent in each phase of the HTTP probe, including redirects, in seconds.",
 );
-const CONTENT_LENGTH: Gauge = Gauge::new(
+const CONTENT_LENGTH: ProbeGauge = ProbeGauge::new(
     "probe_http_content_length",
     "Content-Length of the response, or -1 if it is unknown.",
 );
-const BODY_LENGTH: Gauge = Gauge::new(
+const BODY_LENGTH: ProbeGauge = ProbeGauge::new(
     "probe_http_uncompressed_body_length",
     "Size of the response body after decompression, in bytes.",
 );
-const REDIRECTS: Gauge = Gauge::new("probe_http_redirects", "Number of redirects followed.");
-const SSL: Gauge = Gauge::new("probe_http_ssl", "Whether the final request used TLS.");
-const STATUS: Gauge = Gauge::new(
+const REDIRECTS: ProbeGauge =
+    ProbeGauge::new("probe_http_redirects", "Number of redirects followed.");
+const SSL: ProbeGauge = ProbeGauge::new("probe_http_ssl", "Whether the final request used TLS.");
+const STATUS: ProbeGauge = ProbeGauge::new(
     "probe_http_status_code",
     "HTTP status code of the final response.",
 );
-const VERSION: Gauge = Gauge::new("probe_http_version", "HTTP version of the final response.");
-const FAILED_BY_REGEX: Gauge = Gauge::new(
+const VERSION: ProbeGauge =
+    ProbeGauge::new("probe_http_version", "HTTP version of the final response.");
+const FAILED_BY_REGEX: ProbeGauge = ProbeGauge::new(
     "probe_failed_due_to_regex",
     "Whether a regular expression check failed the probe.",
 );
-const LAST_MODIFIED: Gauge = Gauge::new(
+const LAST_MODIFIED: ProbeGauge = ProbeGauge::new(
     "probe_http_last_modified_timestamp_seconds",
     "The response's Last-Modified header, as a Unix time.",
 );
@@ -120,9 +122,9 @@ pub(crate) enum HttpError {
     #[error("the header {0} does not match fail_if_header_not_matches")]
     HeaderNotMatches(String),
     #[error("the body matches {0:?}")]
-    BodyMatches(Pattern),
+    BodyMatches(RegexPattern),
     #[error("the body does not match {0:?}")]
-    BodyNotMatches(Pattern),
+    BodyNotMatches(RegexPattern),
 }
 
 /// The next request to send: the initial one or a redirect.
@@ -142,14 +144,18 @@ struct NextRequest {
 /// The final response.
 struct FinalResponse {
     response: Response<Incoming>,
-    connection: Connection,
+    connection: ProbeConnection,
     began: Instant,
     /// Whether it is a redirect that was not followed.
     is_left: bool,
 }
 
 impl HttpSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), HttpError> {
+    pub(super) async fn probe(
+        &self,
+        target: &str,
+        report: &mut ProbeReport,
+    ) -> Result<(), HttpError> {
         for gauge in [
             &CONTENT_LENGTH,
             &BODY_LENGTH,
@@ -170,7 +176,11 @@ impl HttpSettings {
         self.validate(answer, report).await
     }
 
-    async fn first(&self, target: &str, report: &mut Report) -> Result<NextRequest, HttpError> {
+    async fn first(
+        &self,
+        target: &str,
+        report: &mut ProbeReport,
+    ) -> Result<NextRequest, HttpError> {
         let has_scheme = target.starts_with("http://") || target.starts_with("https://");
         let target = if has_scheme {
             target.to_owned()
@@ -272,27 +282,27 @@ impl HttpSettings {
         Ok(())
     }
 
-    fn protocol(&self) -> Protocol {
-        Protocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback)
+    fn protocol(&self) -> IpProtocol {
+        IpProtocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback)
     }
 
     /// Sends the request and follows redirects.
     async fn follow(
         &self,
         mut next: NextRequest,
-        report: &mut Report,
+        report: &mut ProbeReport,
     ) -> Result<FinalResponse, HttpError> {
-        let (first_host, mut jar) = (bare_host(&next.url), Jar::default());
+        let (first_host, mut jar) = (bare_host(&next.url), CookieJar::default());
         let (mut tls, mut redirects) = (self.tls_config.clone(), 0);
         loop {
-            let dialer = Dialer {
+            let dialer = ProbeDialer {
                 tls: &tls,
                 proxy: self.proxy(),
                 offers_http2: self.enable_http2,
             };
             let opened = dialer.open(&next.url, &next.addresses, &next.name, report);
             let mut connection = opened.await?;
-            report.begin(Step::Answer);
+            report.begin(ProbeStep::Answer);
             report.add(&DURATION, "connect", connection.connect.as_secs_f64());
             report.add(&DURATION, "tls", connection.tls.as_secs_f64());
             let mut request = Request::new(Full::new(next.body.clone()));
@@ -345,7 +355,11 @@ impl HttpSettings {
 
     /// Reports metrics for the final response and validates it. All checks run, and the first
     /// failure is returned.
-    async fn validate(&self, answer: FinalResponse, report: &mut Report) -> Result<(), HttpError> {
+    async fn validate(
+        &self,
+        answer: FinalResponse,
+        report: &mut ProbeReport,
+    ) -> Result<(), HttpError> {
         let FinalResponse {
             response,
             connection,

@@ -7,7 +7,7 @@ use syntax::Secret;
 
 use super::{
     super::{
-        settings::{Check, Pattern, null_as_default, secret, size},
+        settings::{RegexPattern, ValidateSettings, null_as_default, secret, size},
         tls::TlsSettings,
     },
     proxy::ProxySettings,
@@ -40,9 +40,9 @@ pub(in super::super) struct HttpSettings {
     #[serde(deserialize_with = "null_as_default")]
     pub(in super::super) headers: BTreeMap<String, String>,
     #[serde(deserialize_with = "null_as_default")]
-    pub(super) fail_if_body_matches_regexp: Vec<Pattern>,
+    pub(super) fail_if_body_matches_regexp: Vec<RegexPattern>,
     #[serde(deserialize_with = "null_as_default")]
-    pub(super) fail_if_body_not_matches_regexp: Vec<Pattern>,
+    pub(super) fail_if_body_not_matches_regexp: Vec<RegexPattern>,
     #[serde(deserialize_with = "null_as_default")]
     pub(super) fail_if_header_matches: Vec<HeaderRule>,
     #[serde(deserialize_with = "null_as_default")]
@@ -114,7 +114,7 @@ impl Default for HttpSettings {
 #[serde(default, deny_unknown_fields)]
 pub(super) struct HeaderRule {
     pub(super) header: String,
-    pub(super) regexp: Option<Pattern>,
+    pub(super) regexp: Option<RegexPattern>,
     pub(super) allow_missing: bool,
 }
 
@@ -171,7 +171,7 @@ pub(super) struct OAuth2 {
     proxy_connect_header: Secrets,
 }
 
-impl Check for HttpSettings {
+impl ValidateSettings for HttpSettings {
     fn check(&self) -> Result<(), SettingsError> {
         self.tls_config.check()?;
         self.check_credentials()?;

@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use super::{
-    super::{CheckResult, Collector, EventSender, send_checks},
+    super::{CheckResult, DatabaseCollector, EventSender, send_checks},
     Server,
 };
 use crate::observability::ObserveError;
 
 /// Checks privileges and that statement digests are recorded.
-pub(super) struct Checks<'o> {
+pub(super) struct HealthChecks<'o> {
     pub(super) interval: Duration,
     pub(super) server: &'o Server,
     pub(super) excluded: &'o str,
 }
 
-impl Checks<'_> {
+impl HealthChecks<'_> {
     async fn grants(&self) -> CheckResult {
         let rows = self.server.run_query(|_| "SHOW GRANTS".to_owned()).await?;
         let grants = rows.rows.iter().flatten().flatten();
@@ -39,7 +39,7 @@ impl Checks<'_> {
     }
 }
 
-impl Collector for Checks<'_> {
+impl DatabaseCollector for HealthChecks<'_> {
     const NAME: &'static str = "health_check";
 
     fn interval(&self) -> Duration {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    super::{Collector, EventSender, Fields, Line, text::Text},
+    super::{ColumnReader, DatabaseCollector, EventSender, LogLine, text::LogfmtBuilder},
     Server, milliseconds,
 };
 use crate::observability::ObserveError;
@@ -23,14 +23,14 @@ const WAITS: &str = "SELECT w.digest, w.digest_text, b.digest, b.digest_text, w.
             ON b.thread_id = bl.thread_id AND b.event_id < bl.event_id";
 
 /// The `locks` collector.
-pub(super) struct Locks<'o> {
+pub(super) struct LocksCollector<'o> {
     pub(super) interval: Duration,
     /// Minimum lock wait to report.
     pub(super) threshold: Duration,
     pub(super) server: &'o Server,
 }
 
-impl Collector for Locks<'_> {
+impl DatabaseCollector for LocksCollector<'_> {
     const NAME: &'static str = "locks";
 
     fn interval(&self) -> Duration {
@@ -48,9 +48,9 @@ impl Collector for Locks<'_> {
     }
 }
 
-fn line(row: &[Option<String>]) -> Line {
-    let mut fields = Fields::of(row);
-    let mut text = Text::new();
+fn line(row: &[Option<String>]) -> LogLine {
+    let mut fields = ColumnReader::of(row);
+    let mut text = LogfmtBuilder::new();
     for name in [
         "waiting_digest",
         "waiting_digest_text",
@@ -67,7 +67,7 @@ fn line(row: &[Option<String>]) -> Line {
     ] {
         text = text.pair(name, milliseconds(fields.number().unwrap_or_default()));
     }
-    Line {
+    LogLine {
         op: "query_data_locks",
         time: None,
         text: text.finish(),
@@ -77,11 +77,11 @@ fn line(row: &[Option<String>]) -> Line {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sql::Rows;
+    use crate::sql::ResultSet;
 
     #[test]
     fn reports_waiting_and_blocking_statements() {
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &[],
             &[&[
                 "a",

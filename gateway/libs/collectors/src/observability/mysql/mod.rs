@@ -20,13 +20,14 @@ use futures::future::{BoxFuture, join_all};
 use protos::prometheus::exposition::Exposition;
 
 use super::{
-    CONNECTIONS, EventSender, Fields, Identity, Observer, Provider, list, run_periodically,
+    CONNECTIONS, ColumnReader, DatabaseObserver, EventSender, ProviderInfo, ServerIdentity, list,
+    run_periodically,
 };
 use crate::{
-    mysql::{Connection, Login, MARIADB, Mysql, Source},
+    mysql::{DataSource, LoginSettings, MARIADB, MysqlCollector, MysqlConnection},
     observability::ObserveError,
-    page::Page,
-    sql::{Pool, quoted},
+    page::ExpositionWriter,
+    sql::{ConnectionPool, quoted},
 };
 
 /// The system schemas.
@@ -40,21 +41,21 @@ const STATEMENT_SECONDS: u32 = 30;
 
 /// The enabled collectors and their intervals.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct MysqlObserverOptions {
     /// The server.
-    pub source: Source,
+    pub source: DataSource,
     /// The cloud provider. If unset, it is inferred from the host name.
-    pub provider: Option<Provider>,
+    pub provider: Option<ProviderInfo>,
     /// Schemas to exclude in addition to the system schemas.
     pub excluded_schemas: Vec<String>,
     /// Query samples.
-    pub samples: Option<Samples>,
+    pub samples: Option<QuerySampleOptions>,
     /// Query details: interval and maximum number of statements.
     pub statements: Option<(Duration, u64)>,
     /// Interval for schema details.
     pub schema: Option<Duration>,
     /// Explain plans.
-    pub plans: Option<Plans>,
+    pub plans: Option<ExplainPlanOptions>,
     /// Lock waits: interval and minimum wait.
     pub locks: Option<(Duration, Duration)>,
     /// Interval for checking `setup_consumers`.
@@ -68,7 +69,7 @@ pub struct Options {
 
 /// Options for query samples.
 #[derive(Clone, Debug)]
-pub struct Samples {
+pub struct QuerySampleOptions {
     /// Interval between collections.
     pub interval: Duration,
     /// Whether to include unredacted statement text.
@@ -85,7 +86,7 @@ pub struct Samples {
 
 /// Options for explain plans.
 #[derive(Clone, Debug)]
-pub struct Plans {
+pub struct ExplainPlanOptions {
     /// Interval between collections.
     pub interval: Duration,
     /// Fraction of the pending statements to explain per run.
@@ -94,7 +95,7 @@ pub struct Plans {
     pub lookback: Duration,
 }
 
-type Server = Pool<Connection>;
+type Server = ConnectionPool<MysqlConnection>;
 
 /// State that is exposed as metrics.
 #[derive(Debug, Default)]
@@ -108,19 +109,19 @@ struct MetricState {
 /// Observes a MySQL server.
 #[derive(Debug)]
 pub struct ObservedServer {
-    options: Options,
+    options: MysqlObserverOptions,
     server: Server,
     presence: super::Reachability,
     seen: MetricState,
     /// The embedded exporter, unless an external one provides the metrics.
-    exporter: Option<Mysql>,
+    exporter: Option<MysqlCollector>,
 }
 
 impl ObservedServer {
     /// Creates the observer. It connects when it runs.
-    pub fn new(options: Options, exporter: Option<Mysql>) -> Self {
+    pub fn new(options: MysqlObserverOptions, exporter: Option<MysqlCollector>) -> Self {
         Self {
-            server: Pool::new(Self::login(options.source.clone()), CONNECTIONS),
+            server: ConnectionPool::new(Self::login(options.source.clone()), CONNECTIONS),
             options,
             presence: super::Reachability::default(),
             seen: MetricState::default(),
@@ -128,8 +129,8 @@ impl ObservedServer {
         }
     }
 
-    fn login(source: Source) -> Login {
-        Login {
+    fn login(source: DataSource) -> LoginSettings {
+        LoginSettings {
             source,
             lock_wait_timeout: Some(2),
             is_not_logged: false,
@@ -138,17 +139,17 @@ impl ObservedServer {
     }
 
     /// The cloud provider, if configured or inferred.
-    pub fn provider(&self) -> Option<Provider> {
+    pub fn provider(&self) -> Option<ProviderInfo> {
         let given = self.options.provider.clone();
         given.or_else(|| {
             let host = self.options.source.host()?;
-            Provider::of_host(host, "mysql.database.azure.com")
+            ProviderInfo::of_host(host, "mysql.database.azure.com")
         })
     }
 }
 
-impl Observer for ObservedServer {
-    async fn identify(&self) -> Result<Identity, ObserveError> {
+impl DatabaseObserver for ObservedServer {
+    async fn identify(&self) -> Result<ServerIdentity, ObserveError> {
         let asked = self.server.run_query(|connection| {
             let id = if is_mariadb(connection) {
                 // MariaDB has no server UUID.
@@ -159,19 +160,20 @@ impl Observer for ObservedServer {
             format!("SELECT {id}, @@hostname, version()")
         });
         let rows = asked.await?;
-        let mut fields = Fields::of(rows.rows.first().ok_or(ObserveError::NoRows("identity"))?);
+        let mut fields =
+            ColumnReader::of(rows.rows.first().ok_or(ObserveError::NoRows("identity"))?);
         let [id, host, version] = std::array::from_fn(|_| fields.text());
-        Ok(Identity::of(&format!("{id}:{host}"), version))
+        Ok(ServerIdentity::of(&format!("{id}:{host}"), version))
     }
 
-    async fn run(&self, identity: &Identity, teller: EventSender) {
+    async fn run(&self, identity: &ServerIdentity, teller: EventSender) {
         let (options, server) = (&self.options, &self.server);
         let own = OWN.into_iter();
         let excluded = own.chain(options.excluded_schemas.iter().map(String::as_str));
         let excluded = &*list(excluded, text);
         let mut looking: Vec<BoxFuture<'_, ()>> = Vec::new();
         if let Some((interval, limit)) = options.statements {
-            let collector = statements::Statements {
+            let collector = statements::QueryDetailsCollector {
                 interval,
                 limit,
                 server,
@@ -180,11 +182,12 @@ impl Observer for ObservedServer {
             looking.push(run_periodically(collector, &teller));
         }
         if let Some(interval) = options.schema {
-            let collector = schema::Schema::new(interval, server, excluded);
+            let collector = schema::SchemaCollector::new(interval, server, excluded);
             looking.push(run_periodically(collector, &teller));
         }
         if let Some(samples) = &options.samples {
-            let collector = samples::History::new(samples, server, excluded, &self.seen);
+            let collector =
+                samples::QuerySampleCollector::new(samples, server, excluded, &self.seen);
             looking.push(run_periodically(collector, &teller));
             if let Some(interval) = samples.sets_up {
                 let collector = setup::ConsumerEnabler { interval, server };
@@ -192,7 +195,7 @@ impl Observer for ObservedServer {
             }
         }
         if let Some(interval) = options.consumers {
-            let collector = setup::Consumers {
+            let collector = setup::SetupConsumers {
                 interval,
                 server,
                 seen: &self.seen,
@@ -200,7 +203,7 @@ impl Observer for ObservedServer {
             looking.push(run_periodically(collector, &teller));
         }
         if let Some((interval, updates)) = options.actors {
-            let collector = setup::Actors {
+            let collector = setup::SetupActors {
                 interval,
                 updates,
                 server,
@@ -208,7 +211,7 @@ impl Observer for ObservedServer {
             looking.push(run_periodically(collector, &teller));
         }
         if let Some((interval, threshold)) = options.locks {
-            let collector = locks::Locks {
+            let collector = locks::LocksCollector {
                 interval,
                 threshold,
                 server,
@@ -216,16 +219,17 @@ impl Observer for ObservedServer {
             looking.push(run_periodically(collector, &teller));
         }
         if let Some(plans) = &options.plans {
-            let collector = plans::Digests::new(plans, server, excluded, &identity.version);
+            let collector =
+                plans::ExplainPlanCollector::new(plans, server, excluded, &identity.version);
             looking.push(run_periodically(collector, &teller));
         }
-        let checks = checks::Checks {
+        let checks = checks::HealthChecks {
             interval: options.checks,
             server,
             excluded,
         };
         looking.push(run_periodically(checks, &teller));
-        let ping = super::Ping {
+        let ping = super::PingCollector {
             server,
             presence: &self.presence,
         };
@@ -233,13 +237,17 @@ impl Observer for ObservedServer {
         join_all(looking).await;
     }
 
-    async fn write(&self, identity: Option<&Identity>, page: &mut Exposition) {
+    async fn write(&self, identity: Option<&ServerIdentity>, page: &mut Exposition) {
         if let Some(identity) = identity {
             let (version, provider) = (&identity.version, self.provider());
-            self.presence
-                .write("mysql", version, provider.as_ref(), &mut Page::new(page));
+            self.presence.write(
+                "mysql",
+                version,
+                provider.as_ref(),
+                &mut ExpositionWriter::new(page),
+            );
         }
-        self.seen.write(&mut Page::new(page));
+        self.seen.write(&mut ExpositionWriter::new(page));
         if let Some(exporter) = &self.exporter {
             exporter.collect(page).await;
         }
@@ -247,7 +255,7 @@ impl Observer for ObservedServer {
 }
 
 impl MetricState {
-    fn write(&self, page: &mut Page<'_>) {
+    fn write(&self, page: &mut ExpositionWriter<'_>) {
         for (name, is_on) in &*lock(&self.consumers) {
             page.gauge(
                 "database_observability_setup_consumers_enabled",
@@ -276,7 +284,7 @@ impl MetricState {
     }
 }
 
-fn is_mariadb(connection: &Connection) -> bool {
+fn is_mariadb(connection: &MysqlConnection) -> bool {
     connection.version[0] >= MARIADB
 }
 

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::super::{
-    plan::{Details, Step},
+    plan::{PlanDetails, PlanNode},
     statement::condition,
 };
 
@@ -15,12 +15,12 @@ const AROUND: [(&str, &str); 3] = [
 ];
 
 /// Converts a query block. Returns `None` if the optimizer found that no row can match.
-pub(super) fn step(block: &Value) -> Option<Step> {
+pub(super) fn step(block: &Value) -> Option<PlanNode> {
     let message = block["message"].as_str().unwrap_or_default();
     (!message.contains("no matching row in const table")).then(|| first(block))
 }
 
-fn first(block: &Value) -> Step {
+fn first(block: &Value) -> PlanNode {
     if block["table"].is_object() {
         return table(&block["table"]);
     }
@@ -38,15 +38,15 @@ fn first(block: &Value) -> Step {
     }
 }
 
-fn around<'b>(operation: &str, blocks: impl IntoIterator<Item = &'b Value>) -> Step {
-    Step {
+fn around<'b>(operation: &str, blocks: impl IntoIterator<Item = &'b Value>) -> PlanNode {
+    PlanNode {
         operation: operation.to_owned(),
         children: blocks.into_iter().map(first).collect(),
-        ..Step::default()
+        ..PlanNode::default()
     }
 }
 
-fn table(table: &Value) -> Step {
+fn table(table: &Value) -> PlanNode {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let materialized = &table["materialized_from_subquery"]["query_block"];
     let materialized = materialized
@@ -57,9 +57,9 @@ fn table(table: &Value) -> Step {
         .into_iter()
         .flatten();
     let attached = attached.map(|part| around("Attached Subquery", [&part["query_block"]]));
-    Step {
+    PlanNode {
         operation: "Table Scan".to_owned(),
-        details: Details {
+        details: PlanDetails {
             estimated_rows: table["rows_produced_per_join"].as_i64().unwrap_or_default(),
             estimated_cost: table["cost_info"]["prefix_cost"]
                 .as_str()
@@ -69,23 +69,23 @@ fn table(table: &Value) -> Step {
             key_used: text(&table["key"]),
             join_algorithm: (table["using_join_buffer"] == "hash join").then_some("hash"),
             condition: table["attached_condition"].as_str().map(condition),
-            ..Details::default()
+            ..PlanDetails::default()
         },
         children: materialized.into_iter().chain(attached).collect(),
     }
 }
 
 /// Converts a list of tables to a left-deep join tree.
-fn joined(tables: &[Value]) -> Step {
-    let join = |algorithm: &'static str, children| Step {
+fn joined(tables: &[Value]) -> PlanNode {
+    let join = |algorithm: &'static str, children| PlanNode {
         operation: match algorithm {
             "hash" => "Hash Join",
             _ => "Nested Loop Join",
         }
         .to_owned(),
-        details: Details {
+        details: PlanDetails {
             join_algorithm: Some(algorithm),
-            ..Details::default()
+            ..PlanDetails::default()
         },
         children,
     };

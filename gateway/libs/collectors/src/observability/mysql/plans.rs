@@ -6,52 +6,52 @@ use serde_json::Value;
 
 use super::{
     super::{
-        Collector, EventSender, Fields, Throttle,
-        lexer::Dialect,
-        plan::{About, Outcome},
+        ColumnReader, DatabaseCollector, EventSender, KeyThrottle,
+        lexer::SqlDialect,
+        plan::{Outcome, PlanSubject},
         statement::{is_cut, is_reading},
     },
-    Plans, Server, is_mariadb, name,
+    ExplainPlanOptions, Server, is_mariadb, name,
     plan::step,
     text,
 };
 use crate::{
-    mysql::Connection,
+    mysql::MysqlConnection,
     observability::ObserveError,
-    sql::{Lease, QueryError},
+    sql::{ConnectionLease, QueryError},
 };
 
 /// The `explain_plans` collector, which explains the sample text of each digest.
-pub(super) struct Digests<'o> {
-    options: &'o Plans,
+pub(super) struct ExplainPlanCollector<'o> {
+    options: &'o ExplainPlanOptions,
     server: &'o Server,
     excluded: &'o str,
     version: &'o str,
     /// The latest `last_seen` found so far, in the server's format.
     last_seen: Option<String>,
     /// Statements waiting to be explained, and how many to take per run.
-    waiting: Vec<Statement>,
+    waiting: Vec<DigestStatement>,
     batch: usize,
     /// Statements that can never be explained.
     refused: BTreeSet<String>,
-    told: Throttle,
+    told: KeyThrottle,
 }
 
-struct Statement {
+struct DigestStatement {
     schema: String,
     digest: String,
     text: String,
 }
 
-impl Statement {
+impl DigestStatement {
     fn key(&self) -> String {
         format!("{} {}", self.digest, self.schema)
     }
 }
 
-impl<'o> Digests<'o> {
+impl<'o> ExplainPlanCollector<'o> {
     pub(super) fn new(
-        options: &'o Plans,
+        options: &'o ExplainPlanOptions,
         server: &'o Server,
         excluded: &'o str,
         version: &'o str,
@@ -65,7 +65,7 @@ impl<'o> Digests<'o> {
             waiting: Vec::new(),
             batch: 0,
             refused: BTreeSet::new(),
-            told: Throttle::default(),
+            told: KeyThrottle::default(),
         }
     }
 
@@ -87,11 +87,11 @@ impl<'o> Digests<'o> {
         );
         let rows = self.server.run_query(|_| query).await?;
         for row in &rows.rows {
-            let mut fields = Fields::of(row);
+            let mut fields = ColumnReader::of(row);
             let [schema, digest, text] = std::array::from_fn(|_| fields.text());
             let seen = fields.next().map(str::to_owned);
             self.last_seen = self.last_seen.take().max(seen);
-            let statement = Statement {
+            let statement = DigestStatement {
                 schema,
                 digest,
                 text,
@@ -106,8 +106,8 @@ impl<'o> Digests<'o> {
 
     async fn outcome(
         &mut self,
-        lease: &mut Lease<'_, Connection>,
-        statement: &Statement,
+        lease: &mut ConnectionLease<'_, MysqlConnection>,
+        statement: &DigestStatement,
     ) -> Result<Option<Outcome>, ObserveError> {
         if self.refused.contains(&statement.key()) {
             return Ok(Some(Err("query denylisted")));
@@ -115,7 +115,7 @@ impl<'o> Digests<'o> {
         if is_cut(&statement.text) {
             return Ok(Some(Err("query is truncated")));
         }
-        if !is_reading(&statement.text, Dialect::MySql) {
+        if !is_reading(&statement.text, SqlDialect::MySql) {
             return Ok(Some(Err("query contains reserved word")));
         }
         match explain(lease, statement).await {
@@ -133,7 +133,7 @@ impl<'o> Digests<'o> {
     }
 }
 
-impl Collector for Digests<'_> {
+impl DatabaseCollector for ExplainPlanCollector<'_> {
     const NAME: &'static str = "explain_plans";
 
     fn interval(&self) -> Duration {
@@ -156,7 +156,7 @@ impl Collector for Digests<'_> {
         let mut lines = Vec::new();
         for statement in self.waiting.split_off(rest) {
             if let Some(outcome) = self.outcome(&mut lease, &statement).await? {
-                let about = About {
+                let about = PlanSubject {
                     engine: "MySQL",
                     version: self.version,
                     database: &statement.schema,
@@ -173,8 +173,8 @@ impl Collector for Digests<'_> {
 }
 
 async fn explain(
-    lease: &mut Lease<'_, Connection>,
-    statement: &Statement,
+    lease: &mut ConnectionLease<'_, MysqlConnection>,
+    statement: &DigestStatement,
 ) -> Result<Value, QueryError> {
     lease
         .run_query(&format!("USE {}", name(&statement.schema)))

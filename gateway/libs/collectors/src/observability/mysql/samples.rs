@@ -4,13 +4,16 @@
 use std::time::Duration;
 
 use super::{
-    super::{Collector, EventSender, Fields, Line, statement::traceparent, text::Text},
-    MetricState, Samples, Server, is_mariadb, milliseconds,
+    super::{
+        ColumnReader, DatabaseCollector, EventSender, LogLine, statement::traceparent,
+        text::LogfmtBuilder,
+    },
+    MetricState, QuerySampleOptions, Server, is_mariadb, milliseconds,
 };
 use crate::{
-    mysql::Connection,
+    mysql::MysqlConnection,
     observability::ObserveError,
-    sql::{Rows, Version},
+    sql::{ResultSet, Version},
 };
 
 /// The first versions that report CPU time and memory.
@@ -21,25 +24,25 @@ const MEMORY: Version = [8, 0, 31];
 const TABLE: &str = "wait/io/table/sql/handler";
 
 /// The `query_samples` collector.
-pub(super) struct History<'o> {
-    options: &'o Samples,
+pub(super) struct QuerySampleCollector<'o> {
+    options: &'o QuerySampleOptions,
     server: &'o Server,
     excluded: &'o str,
     seen: &'o MetricState,
     /// The server's clock at the last collection.
-    last: Option<Clock>,
+    last: Option<ServerClock>,
 }
 
 /// The server's timer, which counts picoseconds since startup and wraps after 213 days.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Clock {
+struct ServerClock {
     /// The server's Unix time.
     now: u64,
     /// Seconds since the server's start.
     uptime: u64,
 }
 
-impl Clock {
+impl ServerClock {
     /// The current timer value.
     fn picoseconds(self) -> u64 {
         // The cast wraps in the same way as the timer.
@@ -67,9 +70,9 @@ impl Clock {
     }
 }
 
-impl<'o> History<'o> {
+impl<'o> QuerySampleCollector<'o> {
     pub(super) fn new(
-        options: &'o Samples,
+        options: &'o QuerySampleOptions,
         server: &'o Server,
         excluded: &'o str,
         seen: &'o MetricState,
@@ -118,25 +121,25 @@ impl<'o> History<'o> {
         )
     }
 
-    fn send_lines(&self, clock: Clock, rows: &Rows) -> Vec<Line> {
+    fn send_lines(&self, clock: ServerClock, rows: &ResultSet) -> Vec<LogLine> {
         let (mut lines, mut last) = (Vec::new(), None);
         for row in &rows.rows {
-            let mut fields = Fields::of(row);
-            let statement = Statement::read(&mut fields);
+            let mut fields = ColumnReader::of(row);
+            let statement = SampledStatement::read(&mut fields);
             let time = Some(clock.time(statement.end.wrapping_sub(statement.took)));
             // A statement has one row per wait event.
             let key = Some((statement.thread.clone(), statement.event.clone()));
             if last != key {
                 last = key;
                 let text = statement.text(self.options.shows_texts);
-                lines.push(Line {
+                lines.push(LogLine {
                     op: "query_sample",
                     time,
                     text,
                 });
             }
-            let outer = Wait::read(&mut fields);
-            let Some(wait) = Wait::read(&mut fields).or(outer) else {
+            let outer = WaitEvent::read(&mut fields);
+            let Some(wait) = WaitEvent::read(&mut fields).or(outer) else {
                 continue;
             };
             let op = if self.options.sorts_waits {
@@ -147,13 +150,13 @@ impl<'o> History<'o> {
                 "wait_event"
             };
             let text = wait.text(&statement, self.options.sorts_waits);
-            lines.push(Line { op, time, text });
+            lines.push(LogLine { op, time, text });
         }
         lines
     }
 }
 
-impl Collector for History<'_> {
+impl DatabaseCollector for QuerySampleCollector<'_> {
     const NAME: &'static str = "query_samples";
 
     fn interval(&self) -> Duration {
@@ -161,15 +164,15 @@ impl Collector for History<'_> {
     }
 
     async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
-        let rows = self.server.run_query(|connection: &Connection| {
+        let rows = self.server.run_query(|connection: &MysqlConnection| {
             let schema = if is_mariadb(connection) { "information_schema" } else { "performance_schema" };
             format!(
                 "SELECT unix_timestamp(), variable_value FROM {schema}.global_status WHERE variable_name = 'UPTIME'"
             )
         });
         let rows = rows.await?;
-        let mut fields = Fields::of(rows.rows.first().ok_or(ObserveError::NoRows("uptime"))?);
-        let clock = Clock {
+        let mut fields = ColumnReader::of(rows.rows.first().ok_or(ObserveError::NoRows("uptime"))?);
+        let clock = ServerClock {
             now: fields.number().unwrap_or_default(),
             uptime: fields.number().unwrap_or_default(),
         };
@@ -190,7 +193,7 @@ impl Collector for History<'_> {
 }
 
 /// An executed statement. Times are in picoseconds.
-struct Statement {
+struct SampledStatement {
     schema: String,
     thread: String,
     event: String,
@@ -210,9 +213,9 @@ struct Statement {
     memory: [u64; 2],
 }
 
-impl Statement {
-    fn read(fields: &mut Fields<'_>) -> Self {
-        let number = |fields: &mut Fields<'_>| fields.number().unwrap_or_default();
+impl SampledStatement {
+    fn read(fields: &mut ColumnReader<'_>) -> Self {
+        let number = |fields: &mut ColumnReader<'_>| fields.number().unwrap_or_default();
         Self {
             schema: fields.text(),
             thread: fields.text(),
@@ -238,7 +241,7 @@ impl Statement {
         let [controlled, total] = self.memory;
         // Error messages can contain literals, so they are redacted like the statement.
         let shown = |text| Some(text).filter(|_| shows_texts);
-        Text::new()
+        LogfmtBuilder::new()
             .pair("schema", &self.schema)
             .pair("user", &self.user)
             .pair("client_host", &self.host)
@@ -265,7 +268,7 @@ impl Statement {
 }
 
 /// A wait event of a statement.
-struct Wait {
+struct WaitEvent {
     event: String,
     end_event: String,
     name: String,
@@ -274,8 +277,8 @@ struct Wait {
     took: u64,
 }
 
-impl Wait {
-    fn read(fields: &mut Fields<'_>) -> Option<Self> {
+impl WaitEvent {
+    fn read(fields: &mut ColumnReader<'_>) -> Option<Self> {
         let event = fields.next();
         let [end_event, name, object, object_type] = std::array::from_fn(|_| fields.text());
         let took = fields.number();
@@ -289,8 +292,8 @@ impl Wait {
         })
     }
 
-    fn text(&self, statement: &Statement, is_sorted: bool) -> String {
-        Text::new()
+    fn text(&self, statement: &SampledStatement, is_sorted: bool) -> String {
+        LogfmtBuilder::new()
             .pair("schema", &statement.schema)
             .pair("user", &statement.user)
             .pair("client_host", &statement.host)
@@ -340,11 +343,11 @@ fn sorted(event: &str) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{mysql::Source, observability::mysql::ObservedServer, sql::Pool};
+    use crate::{mysql::DataSource, observability::mysql::ObservedServer, sql::ConnectionPool};
 
     #[test]
     fn handles_timer_wraparound_and_restart() {
-        let clock = |uptime| Clock {
+        let clock = |uptime| ServerClock {
             now: 2_000_000_000,
             uptime,
         };
@@ -366,7 +369,7 @@ mod tests {
 
     #[test]
     fn emits_statement_once_with_all_waits() {
-        let options = Samples {
+        let options = QuerySampleOptions {
             interval: Duration::from_secs(10),
             shows_texts: false,
             statement_min: Duration::ZERO,
@@ -375,9 +378,9 @@ mod tests {
             sets_up: None,
         };
         let seen = MetricState::default();
-        let login = ObservedServer::login(Source::default());
-        let server = Pool::new(login, 1);
-        let history = History::new(&options, &server, "('mysql')", &seen);
+        let login = ObservedServer::login(DataSource::default());
+        let server = ConnectionPool::new(login, 1);
+        let history = QuerySampleCollector::new(&options, &server, "('mysql')", &seen);
         let statement = [
             "shop",
             "7",
@@ -420,8 +423,8 @@ mod tests {
         ];
         let first = [&statement[..], &outer, &inner].concat();
         let second = [&statement[..], &lock, &nothing].concat();
-        let rows = Rows::of(&[], &[&first, &second]);
-        let clock = Clock {
+        let rows = ResultSet::of(&[], &[&first, &second]);
+        let clock = ServerClock {
             now: 100,
             uptime: 10,
         };
@@ -448,7 +451,7 @@ mod tests {
         );
         assert_eq!(lines.len(), 3);
         let mut page = protos::prometheus::exposition::Exposition::new();
-        seen.write(&mut crate::page::Page::new(&mut page));
+        seen.write(&mut crate::page::ExpositionWriter::new(&mut page));
         assert!(
             page.finish()
                 .contains("{digest=\"abc\",schema=\"shop\"} 0.501")

@@ -10,37 +10,37 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 
 use super::{
     super::{
-        Collector, EventSender, Fields, Line, Throttle, list,
-        table::{Column, ForeignKey, Index, Table, encoded},
-        text::Text,
+        ColumnReader, DatabaseCollector, EventSender, KeyThrottle, LogLine, list,
+        table::{ColumnDefinition, ForeignKey, IndexDefinition, TableDefinition, encoded},
+        text::LogfmtBuilder,
     },
     Server, is_mariadb, name, text,
 };
-use crate::{mysql::Connection, observability::ObserveError, sql::Lease};
+use crate::{mysql::MysqlConnection, observability::ObserveError, sql::ConnectionLease};
 
 /// Number of tables to describe per query.
 const TABLES: usize = 200;
 
 /// The `schema_details` collector.
-pub(super) struct Schema<'o> {
+pub(super) struct SchemaCollector<'o> {
     interval: Duration,
     server: &'o Server,
     excluded: &'o str,
-    told: Throttle,
+    told: KeyThrottle,
 }
 
-impl<'o> Schema<'o> {
+impl<'o> SchemaCollector<'o> {
     pub(super) fn new(interval: Duration, server: &'o Server, excluded: &'o str) -> Self {
         Self {
             interval,
             server,
             excluded,
-            told: Throttle::default(),
+            told: KeyThrottle::default(),
         }
     }
 }
 
-impl Collector for Schema<'_> {
+impl DatabaseCollector for SchemaCollector<'_> {
     const NAME: &'static str = "schema_details";
 
     fn interval(&self) -> Duration {
@@ -55,7 +55,7 @@ impl Collector for Schema<'_> {
         );
         let mut schemas: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for row in &lease.run_query(&query).await?.rows {
-            let mut fields = Fields::of(row);
+            let mut fields = ColumnReader::of(row);
             schemas
                 .entry(fields.text())
                 .or_default()
@@ -65,7 +65,7 @@ impl Collector for Schema<'_> {
         for (schema, tables) in &schemas {
             for table in tables {
                 keys.insert(full(schema, table));
-                lines.push(Line {
+                lines.push(LogLine {
                     op: "table_detection",
                     time: None,
                     text: about(schema, table).finish(),
@@ -92,7 +92,7 @@ impl Collector for Schema<'_> {
                         }
                     };
                     let created = BASE64_STANDARD.encode(created.unwrap_or_default());
-                    lines.push(Line {
+                    lines.push(LogLine {
                         op: "create_statement",
                         time: None,
                         text: about(&schema, &table)
@@ -120,16 +120,18 @@ fn full(schema: &str, table: &str) -> String {
     format!("{}.{}", name(schema), name(table))
 }
 
-fn about(schema: &str, table: &str) -> Text {
-    Text::new().pair("schema", schema).pair("table", table)
+fn about(schema: &str, table: &str) -> LogfmtBuilder {
+    LogfmtBuilder::new()
+        .pair("schema", schema)
+        .pair("table", table)
 }
 
 /// Fetches the columns, indexes and foreign keys of tables.
 async fn describe(
-    lease: &mut Lease<'_, Connection>,
+    lease: &mut ConnectionLease<'_, MysqlConnection>,
     schema: &str,
     tables: &[String],
-) -> Result<BTreeMap<String, Table>, ObserveError> {
+) -> Result<BTreeMap<String, TableDefinition>, ObserveError> {
     let chosen = format!(
         "table_schema = {} AND table_name IN {}",
         text(schema),
@@ -156,9 +158,9 @@ async fn describe(
          WHERE {chosen} AND constraint_name <> 'PRIMARY' AND referenced_table_schema IS NOT NULL \
          ORDER BY table_name, constraint_name, ordinal_position"
     );
-    let mut found: BTreeMap<String, Table> = BTreeMap::new();
+    let mut found: BTreeMap<String, TableDefinition> = BTreeMap::new();
     for row in &lease.run_query(&columns).await?.rows {
-        let mut fields = Fields::of(row);
+        let mut fields = ColumnReader::of(row);
         found
             .entry(fields.text())
             .or_default()
@@ -166,11 +168,11 @@ async fn describe(
             .push(column(fields));
     }
     for row in &lease.run_query(&indexes).await?.rows {
-        let mut fields = Fields::of(row);
+        let mut fields = ColumnReader::of(row);
         index(&mut found.entry(fields.text()).or_default().indexes, fields);
     }
     for row in &lease.run_query(&keys).await?.rows {
-        let mut fields = Fields::of(row);
+        let mut fields = ColumnReader::of(row);
         let [
             table,
             name,
@@ -192,12 +194,12 @@ async fn describe(
     Ok(found)
 }
 
-fn column(mut fields: Fields<'_>) -> Column {
+fn column(mut fields: ColumnReader<'_>) -> ColumnDefinition {
     let [name, kind, nullable] = std::array::from_fn(|_| fields.text());
     let default = fields.next();
     let (key, extra) = (fields.text(), fields.text().to_uppercase());
     let updated = "ON UPDATE CURRENT_TIMESTAMP";
-    Column {
+    ColumnDefinition {
         name,
         kind,
         not_null: nullable == "NO",
@@ -211,17 +213,17 @@ fn column(mut fields: Fields<'_>) -> Column {
 }
 
 /// Adds a column to the last index, or starts a new index.
-fn index(indexes: &mut Vec<Index>, mut fields: Fields<'_>) {
+fn index(indexes: &mut Vec<IndexDefinition>, mut fields: ColumnReader<'_>) {
     let (name, kind, is_repeatable) = (fields.text(), fields.text(), fields.flag());
     let nullable = fields.flag();
     let (column, expression) = (fields.next(), fields.next());
     if indexes.last().is_none_or(|last| last.name != name) {
-        indexes.push(Index {
+        indexes.push(IndexDefinition {
             name,
             kind,
             unique: !is_repeatable,
             nullable,
-            ..Index::default()
+            ..IndexDefinition::default()
         });
     }
     let Some(index) = indexes.last_mut() else {
@@ -239,11 +241,11 @@ fn index(indexes: &mut Vec<Index>, mut fields: Fields<'_>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sql::Rows;
+    use crate::sql::ResultSet;
 
     #[test]
     fn parses_columns_and_indexes() {
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &[],
             &[&[
                 "at",
@@ -254,10 +256,10 @@ mod tests {
                 "on update current_timestamp()",
             ]],
         );
-        let found = column(Fields::of(&rows.rows[0]));
+        let found = column(ColumnReader::of(&rows.rows[0]));
         assert_eq!(found.default_value, "now() ON UPDATE CURRENT_TIMESTAMP");
         assert!(found.not_null && !found.primary_key && !found.auto_increment);
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &[],
             &[
                 &["PRIMARY", "BTREE", "0", "", "id", "-"],
@@ -268,7 +270,7 @@ mod tests {
         let mut found = Vec::new();
         rows.rows
             .iter()
-            .for_each(|row| index(&mut found, Fields::of(row)));
+            .for_each(|row| index(&mut found, ColumnReader::of(row)));
         let [primary, both] = &found[..] else {
             panic!("{found:?}");
         };

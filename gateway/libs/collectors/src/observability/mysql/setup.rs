@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use super::{
-    super::{Collector, EventSender, Fields},
+    super::{ColumnReader, DatabaseCollector, EventSender},
     MetricState, Server, lock, text,
 };
 use crate::observability::ObserveError;
 
 /// Reports which `setup_consumers` are enabled.
-pub(super) struct Consumers<'o> {
+pub(super) struct SetupConsumers<'o> {
     pub(super) interval: Duration,
     pub(super) server: &'o Server,
     pub(super) seen: &'o MetricState,
 }
 
-impl Collector for Consumers<'_> {
+impl DatabaseCollector for SetupConsumers<'_> {
     const NAME: &'static str = "setup_consumers";
 
     fn interval(&self) -> Duration {
@@ -26,7 +26,7 @@ impl Collector for Consumers<'_> {
         let query = "SELECT name, enabled FROM performance_schema.setup_consumers";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
         let consumers = rows.rows.iter().map(|row| {
-            let mut fields = Fields::of(row);
+            let mut fields = ColumnReader::of(row);
             (fields.text(), fields.flag())
         });
         *lock(&self.seen.consumers) = consumers.collect();
@@ -40,7 +40,7 @@ pub(super) struct ConsumerEnabler<'o> {
     pub(super) server: &'o Server,
 }
 
-impl Collector for ConsumerEnabler<'_> {
+impl DatabaseCollector for ConsumerEnabler<'_> {
     const NAME: &'static str = "query_samples.auto_enable_setup_consumers";
 
     fn interval(&self) -> Duration {
@@ -59,14 +59,14 @@ impl Collector for ConsumerEnabler<'_> {
 
 /// Checks whether the monitoring user is instrumented, which pushes other statements out of the
 /// history.
-pub(super) struct Actors<'o> {
+pub(super) struct SetupActors<'o> {
     pub(super) interval: Duration,
     /// Whether to disable that instrumentation.
     pub(super) updates: bool,
     pub(super) server: &'o Server,
 }
 
-impl Collector for Actors<'_> {
+impl DatabaseCollector for SetupActors<'_> {
     const NAME: &'static str = "setup_actors";
 
     fn interval(&self) -> Duration {

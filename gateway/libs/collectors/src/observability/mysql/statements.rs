@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use super::{
     super::{
-        Collector, EventSender, Fields, Line,
-        lexer::Dialect,
+        ColumnReader, DatabaseCollector, EventSender, LogLine,
+        lexer::SqlDialect,
         statement::{is_cut, tables},
-        text::Text,
+        text::LogfmtBuilder,
     },
     Server, is_mariadb,
 };
 use crate::observability::ObserveError;
 
 /// The `query_details` collector.
-pub(super) struct Statements<'o> {
+pub(super) struct QueryDetailsCollector<'o> {
     pub(super) interval: Duration,
     /// Maximum number of statements.
     pub(super) limit: u64,
@@ -22,7 +22,7 @@ pub(super) struct Statements<'o> {
     pub(super) excluded: &'o str,
 }
 
-impl Collector for Statements<'_> {
+impl DatabaseCollector for QueryDetailsCollector<'_> {
     const NAME: &'static str = "query_details";
 
     fn interval(&self) -> Duration {
@@ -44,7 +44,7 @@ impl Collector for Statements<'_> {
         });
         let mut lines = Vec::new();
         for row in &rows.await?.rows {
-            let mut fields = Fields::of(row);
+            let mut fields = ColumnReader::of(row);
             let [schema, digest, statement] = std::array::from_fn(|_| fields.text());
             write(&schema, &digest, &statement, fields.next(), &mut lines);
             teller.send_if_full(&mut lines).await;
@@ -54,22 +54,28 @@ impl Collector for Statements<'_> {
     }
 }
 
-fn write(schema: &str, digest: &str, statement: &str, sample: Option<&str>, lines: &mut Vec<Line>) {
+fn write(
+    schema: &str,
+    digest: &str,
+    statement: &str,
+    sample: Option<&str>,
+    lines: &mut Vec<LogLine>,
+) {
     let whole = std::iter::once(statement)
         .chain(sample)
         .find(|text| !is_cut(text));
-    let mut add = |op, text: Text| {
+    let mut add = |op, text: LogfmtBuilder| {
         let (time, text) = (None, text.finish());
-        lines.push(Line { op, time, text });
+        lines.push(LogLine { op, time, text });
     };
-    let text = Text::new()
+    let text = LogfmtBuilder::new()
         .pair("schema", schema)
         .pair("parseable", whole.is_some())
         .pair("digest", digest)
         .pair("digest_text", statement);
     add("query_association", text);
-    for table in tables(whole.unwrap_or(statement), Dialect::MySql) {
-        let text = Text::new()
+    for table in tables(whole.unwrap_or(statement), SqlDialect::MySql) {
+        let text = LogfmtBuilder::new()
             .pair("schema", schema)
             .pair("digest", digest)
             .pair("table", table);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{
-    super::{CheckResult, Collector, EventSender, Fields, send_checks},
-    Excluded, Server, single,
+    super::{CheckResult, ColumnReader, DatabaseCollector, EventSender, send_checks},
+    Exclusions, Server, single,
 };
 use crate::observability::ObserveError;
 
@@ -12,10 +12,10 @@ use crate::observability::ObserveError;
 const STATEMENT_BYTES: u64 = 4096;
 
 /// Checks settings and privileges.
-pub(super) struct Checks<'o> {
+pub(super) struct HealthChecks<'o> {
     pub(super) interval: Duration,
     pub(super) server: &'o Server,
-    pub(super) excluded: Excluded<'o>,
+    pub(super) excluded: Exclusions<'o>,
 }
 
 /// Checks whether other users' statements are readable.
@@ -23,7 +23,7 @@ const PRIVILEGES: &str = "SELECT has_table_privilege('pg_stat_statements', 'SELE
     pg_has_role('pg_monitor', 'MEMBER'), pg_has_role('pg_read_all_stats', 'MEMBER'), \
     EXISTS (SELECT FROM pg_stat_statements WHERE query = '<insufficient privilege>')";
 
-impl Checks<'_> {
+impl HealthChecks<'_> {
     async fn run_query(&self, sql: String) -> Result<String, ObserveError> {
         let rows = self.server.run_query(|_| sql).await?;
         Ok(single(&rows).to_owned())
@@ -58,7 +58,7 @@ impl Checks<'_> {
             .rows
             .first()
             .ok_or(ObserveError::NoRows("privileges"))?;
-        let mut fields = Fields::of(row);
+        let mut fields = ColumnReader::of(row);
         let [selects, monitors, reads, is_hidden] = std::array::from_fn(|_| fields.flag());
         let value = format!(
             "can_select_view={selects},has_pg_monitor_role={monitors},has_pg_read_all_stats_role={reads},\
@@ -78,7 +78,7 @@ impl Checks<'_> {
     }
 }
 
-impl Collector for Checks<'_> {
+impl DatabaseCollector for HealthChecks<'_> {
     const NAME: &'static str = "health_check";
 
     fn interval(&self) -> Duration {

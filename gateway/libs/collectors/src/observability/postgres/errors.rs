@@ -17,10 +17,10 @@ use jiff::{
 use regex::Regex;
 
 use super::{
-    failures::{Failure, Failures},
+    failures::{ErrorAssembler, LoggedError},
     lock,
 };
-use crate::page::Page;
+use crate::page::ExpositionWriter;
 
 /// Maximum number of error series.
 const KINDS: usize = 10_000;
@@ -42,7 +42,7 @@ static LABEL: LazyLock<Regex> = LazyLock::new(|| {
 
 /// The labels that an error is counted by.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Kind {
+pub struct ErrorLabels {
     pub(super) severity: String,
     pub(super) code: String,
     pub(super) database: String,
@@ -53,7 +53,7 @@ pub struct Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ParsedLogLine {
     /// An error to count.
-    Error(Failure),
+    Error(LoggedError),
     /// A probable error with an unexpected prefix.
     Unreadable,
     /// The statement that caused an error.
@@ -71,16 +71,16 @@ pub enum ParsedLogLine {
 
 /// The error counts of a server.
 #[derive(Debug)]
-pub struct Errors {
+pub struct ErrorCounts {
     excluded_databases: Vec<String>,
     who: Mutex<ServerSettings>,
     /// Errors logged before this time are ignored.
     begun: Timestamp,
-    counts: Mutex<BTreeMap<Kind, u64>>,
+    counts: Mutex<BTreeMap<ErrorLabels, u64>>,
     unreadable: AtomicU64,
     /// Whether to report errors with their statements.
     emits_entries: bool,
-    pub(super) failures: Mutex<Failures>,
+    pub(super) failures: Mutex<ErrorAssembler>,
 }
 
 /// Settings that are read from the server.
@@ -90,7 +90,7 @@ struct ServerSettings {
     zone: Option<TimeZone>,
 }
 
-impl Errors {
+impl ErrorCounts {
     pub(super) fn new(
         excluded_databases: Vec<String>,
         excluded_users: Vec<String>,
@@ -165,8 +165,8 @@ impl Errors {
         if is_excluded || time.is_some_and(|time| time <= self.begun) {
             return other;
         }
-        Some(ParsedLogLine::Error(Failure {
-            kind: Kind {
+        Some(ParsedLogLine::Error(LoggedError {
+            kind: ErrorLabels {
                 severity: label.to_owned(),
                 code: code.to_owned(),
                 database: database.to_owned(),
@@ -201,7 +201,7 @@ impl Errors {
         }
     }
 
-    pub(super) fn write(&self, page: &mut Page<'_>) {
+    pub(super) fn write(&self, page: &mut ExpositionWriter<'_>) {
         for (kind, count) in &*lock(&self.counts) {
             let labels = [
                 ("severity", &*kind.severity),
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn errors_are_counted_by_kind() {
-        let errors = Errors::new(vec!["hidden".to_owned()], vec!["me".to_owned()], false);
+        let errors = ErrorCounts::new(vec!["hidden".to_owned()], vec!["me".to_owned()], false);
         let now = "2999-12-20 10:30:00.123 UTC";
         let seen = [
             line(
@@ -311,7 +311,7 @@ mod tests {
         let seen: Vec<ParsedLogLine> = seen.iter().filter_map(|line| errors.read(line)).collect();
         errors.count(&seen);
         let mut page = Exposition::new();
-        errors.write(&mut Page::new(&mut page));
+        errors.write(&mut ExpositionWriter::new(&mut page));
         let text = page.finish();
         let labels = "sqlstate=\"42P01\",sqlstate_class=\"42\",datname=\"app\",user=\"linus\"} 3";
         assert!(
@@ -324,7 +324,7 @@ mod tests {
 
     #[test]
     fn error_is_reported_with_its_statement() {
-        let errors = Errors::new(Vec::new(), vec!["me".to_owned()], true);
+        let errors = ErrorCounts::new(Vec::new(), vec!["me".to_owned()], true);
         let read = |lines: &[String]| {
             let seen: Vec<ParsedLogLine> =
                 lines.iter().filter_map(|line| errors.read(line)).collect();

@@ -4,8 +4,10 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use super::{
-    super::{Collector, EventSender, Line, fingerprint::fingerprint, text::Text},
-    errors::{Errors, Kind},
+    super::{
+        DatabaseCollector, EventSender, LogLine, fingerprint::fingerprint, text::LogfmtBuilder,
+    },
+    errors::{ErrorCounts, ErrorLabels},
     lock,
 };
 use crate::observability::ObserveError;
@@ -22,8 +24,8 @@ const STATEMENT_BYTES: usize = 1 << 20;
 
 /// An error from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
-    pub(super) kind: Kind,
+pub struct LoggedError {
+    pub(super) kind: ErrorLabels,
     pub(super) process: String,
     /// Unix nanoseconds, if known.
     pub(super) time: Option<i64>,
@@ -31,16 +33,16 @@ pub struct Failure {
 
 /// Assembles errors and their statements from log lines.
 #[derive(Debug, Default)]
-pub(super) struct Failures {
+pub(super) struct ErrorAssembler {
     /// The latest error, with its statement so far.
-    last: Option<(Failure, String)>,
+    last: Option<(LoggedError, String)>,
     /// Whether it has not changed since the last flush.
     is_settled: bool,
-    whole: VecDeque<Line>,
+    whole: VecDeque<LogLine>,
 }
 
-impl Failures {
-    pub(super) fn begin(&mut self, failure: Failure) {
+impl ErrorAssembler {
+    pub(super) fn begin(&mut self, failure: LoggedError) {
         self.end();
         self.last = Some((failure, String::new()));
     }
@@ -84,7 +86,7 @@ impl Failures {
     }
 
     /// Takes the completed errors.
-    pub(super) fn take(&mut self) -> Vec<Line> {
+    pub(super) fn take(&mut self) -> Vec<LogLine> {
         if std::mem::replace(&mut self.is_settled, true) {
             self.end();
         }
@@ -92,15 +94,15 @@ impl Failures {
     }
 }
 
-impl Failure {
-    fn told(&self, number: &str) -> Line {
-        let Kind {
+impl LoggedError {
+    fn told(&self, number: &str) -> LogLine {
+        let ErrorLabels {
             severity,
             code,
             database,
             user,
         } = &self.kind;
-        let text = Text::new()
+        let text = LogfmtBuilder::new()
             .word("severity", severity)
             .pair("datname", database)
             .word("query_fingerprint", number)
@@ -108,7 +110,7 @@ impl Failure {
             .word("pid", &self.process)
             .word("sqlstate", code)
             .word("sqlstate_class", &code[..2]);
-        Line {
+        LogLine {
             op: "error_message",
             time: self.time,
             text: text.finish(),
@@ -117,9 +119,9 @@ impl Failure {
 }
 
 /// The `logs` collector, which sends errors with their statement fingerprints.
-pub(super) struct ErrorLogCollector(pub(super) Arc<Errors>);
+pub(super) struct ErrorLogCollector(pub(super) Arc<ErrorCounts>);
 
-impl Collector for ErrorLogCollector {
+impl DatabaseCollector for ErrorLogCollector {
     const NAME: &'static str = "logs";
 
     fn interval(&self) -> Duration {

@@ -20,13 +20,14 @@ use futures::future::{BoxFuture, join_all};
 use protos::prometheus::exposition::Exposition;
 
 use super::{
-    CONNECTIONS, EventSender, Fields, Identity, Observer, Provider, list, run_periodically,
+    CONNECTIONS, ColumnReader, DatabaseObserver, EventSender, ProviderInfo, ServerIdentity, list,
+    run_periodically,
 };
 use crate::{
     observability::ObserveError,
-    page::Page,
-    postgres::{Connection, Postgres, Source},
-    sql::{Pool, Rows, quoted},
+    page::ExpositionWriter,
+    postgres::{DataSource, PostgresCollector, PostgresConnection},
+    sql::{ConnectionPool, ResultSet, quoted},
 };
 
 /// Administrative users of cloud providers, and the monitoring user that Grafana recommends.
@@ -34,11 +35,11 @@ pub const EXCLUDED_USERS: [&str; 4] = ["azuresu", "cloudsqladmin", "db-o11y", "r
 
 /// The enabled collectors and their intervals.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct PostgresObserverOptions {
     /// The server, and the database that has `pg_stat_statements`.
-    pub source: Source,
+    pub source: DataSource,
     /// The cloud provider. If unset, it is inferred from the host name.
-    pub provider: Option<Provider>,
+    pub provider: Option<ProviderInfo>,
     /// Databases to exclude.
     pub excluded_databases: Vec<String>,
     /// Users whose statements are excluded.
@@ -46,7 +47,7 @@ pub struct Options {
     /// Whether to exclude the monitoring user.
     pub excludes_self: bool,
     /// Query samples.
-    pub samples: Option<Samples>,
+    pub samples: Option<QuerySampleOptions>,
     /// Query details: interval and maximum number of statements.
     pub statements: Option<(Duration, u64)>,
     /// Interval for schema details.
@@ -61,18 +62,18 @@ pub struct Options {
 
 /// Options for query samples.
 #[derive(Clone, Debug)]
-pub struct Samples {
+pub struct QuerySampleOptions {
     /// Interval between collections.
     pub interval: Duration,
     /// Whether to include unredacted statement text.
     pub shows_texts: bool,
-    /// Overrides [`Options::excludes_self`] for query samples.
+    /// Overrides [`PostgresObserverOptions::excludes_self`] for query samples.
     pub excludes_self: Option<bool>,
     /// Whether to classify wait events.
     pub sorts_waits: bool,
 }
 
-type Server = Pool<Connection>;
+type Server = ConnectionPool<PostgresConnection>;
 
 /// The known tables of each database, as schema and name.
 type Tables = Arc<Mutex<BTreeMap<String, BTreeSet<(String, String)>>>>;
@@ -80,21 +81,21 @@ type Tables = Arc<Mutex<BTreeMap<String, BTreeSet<(String, String)>>>>;
 /// Observes a PostgreSQL server.
 #[derive(Debug)]
 pub struct ObservedServer {
-    options: Options,
+    options: PostgresObserverOptions,
     server: Server,
     tables: Tables,
     presence: super::Reachability,
-    errors: Arc<errors::Errors>,
+    errors: Arc<errors::ErrorCounts>,
     /// The embedded exporter, unless an external one provides the metrics.
-    exporter: Option<Postgres>,
+    exporter: Option<PostgresCollector>,
 }
 
 impl ObservedServer {
     /// Creates the observer. It connects when it runs.
-    pub fn new(options: Options, exporter: Option<Postgres>) -> Self {
+    pub fn new(options: PostgresObserverOptions, exporter: Option<PostgresCollector>) -> Self {
         Self {
-            server: Pool::new(options.source.clone(), CONNECTIONS),
-            errors: Arc::new(errors::Errors::new(
+            server: ConnectionPool::new(options.source.clone(), CONNECTIONS),
+            errors: Arc::new(errors::ErrorCounts::new(
                 options.excluded_databases.clone(),
                 options.excluded_users.clone(),
                 options.tells_errors,
@@ -107,16 +108,16 @@ impl ObservedServer {
     }
 
     /// The cloud provider, if configured or inferred.
-    pub fn provider(&self) -> Option<Provider> {
+    pub fn provider(&self) -> Option<ProviderInfo> {
         let given = self.options.provider.clone();
         given.or_else(|| {
             let host = self.options.source.host()?;
-            Provider::of_host(host, "postgres.database.azure.com")
+            ProviderInfo::of_host(host, "postgres.database.azure.com")
         })
     }
 
     /// The processor for the server's log.
-    pub fn errors(&self) -> &Arc<errors::Errors> {
+    pub fn errors(&self) -> &Arc<errors::ErrorCounts> {
         &self.errors
     }
 
@@ -124,7 +125,7 @@ impl ObservedServer {
     async fn excluded_users(&self) -> Result<Vec<String>, ObserveError> {
         let query = "SELECT current_user, current_setting('log_timezone')";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
-        let mut fields = Fields::of(
+        let mut fields = ColumnReader::of(
             rows.rows
                 .first()
                 .ok_or(ObserveError::NoRows("current_user"))?,
@@ -139,8 +140,8 @@ impl ObservedServer {
     }
 }
 
-impl Observer for ObservedServer {
-    async fn identify(&self) -> Result<Identity, ObserveError> {
+impl DatabaseObserver for ObservedServer {
+    async fn identify(&self) -> Result<ServerIdentity, ObserveError> {
         let asked = self.server.run_query(|_| {
             "SELECT (pg_control_system()).system_identifier, inet_server_addr(), inet_server_port(), \
              current_setting('server_version')"
@@ -148,29 +149,33 @@ impl Observer for ObservedServer {
         });
         let rows = asked.await?;
         let row = rows.rows.first().ok_or(ObserveError::NoRows("identity"))?;
-        let mut fields = Fields::of(row);
+        let mut fields = ColumnReader::of(row);
         let [system, address, port, version] = std::array::from_fn(|_| fields.text());
-        Ok(Identity::of(&format!("{system}:{address}:{port}"), version))
+        Ok(ServerIdentity::of(
+            &format!("{system}:{address}:{port}"),
+            version,
+        ))
     }
 
-    async fn run(&self, identity: &Identity, teller: EventSender) {
+    async fn run(&self, identity: &ServerIdentity, teller: EventSender) {
         let users = match self.excluded_users().await {
             Ok(users) => users,
             // The server is down, and the caller reconnects.
             Err(_) => return,
         };
         let (options, server) = (&self.options, &self.server);
-        let excluded = Excluded {
+        let excluded = Exclusions {
             databases: &options.excluded_databases,
             users: &users,
         };
         let mut looking: Vec<BoxFuture<'_, ()>> = Vec::new();
         if let Some(interval) = options.schema {
-            let collector = schema::Schema::new(interval, server, excluded, self.tables.clone());
+            let collector =
+                schema::SchemaCollector::new(interval, server, excluded, self.tables.clone());
             looking.push(run_periodically(collector, &teller));
         }
         if let Some((interval, limit)) = options.statements {
-            let collector = statements::Statements {
+            let collector = statements::QueryDetailsCollector {
                 interval,
                 limit,
                 server,
@@ -181,31 +186,37 @@ impl Observer for ObservedServer {
             looking.push(run_periodically(collector, &teller));
         }
         if let Some(samples) = &options.samples {
-            let own = Excluded {
+            let own = Exclusions {
                 users: match samples.excludes_self {
                     Some(_) => &options.excluded_users,
                     None => &users,
                 },
                 ..excluded
             };
-            let collector = samples::Sessions::new(samples, server, own);
+            let collector = samples::QuerySampleCollector::new(samples, server, own);
             looking.push(run_periodically(collector, &teller));
         }
         if let Some((interval, ratio)) = options.plans {
-            let collector = plans::Plans::new(interval, ratio, server, excluded, &identity.version);
+            let collector = plans::ExplainPlanCollector::new(
+                interval,
+                ratio,
+                server,
+                excluded,
+                &identity.version,
+            );
             looking.push(run_periodically(collector, &teller));
         }
         if options.tells_errors {
             let told = failures::ErrorLogCollector(self.errors.clone());
             looking.push(run_periodically(told, &teller));
         }
-        let checks = checks::Checks {
+        let checks = checks::HealthChecks {
             interval: options.checks,
             server,
             excluded,
         };
         looking.push(run_periodically(checks, &teller));
-        let ping = super::Ping {
+        let ping = super::PingCollector {
             server,
             presence: &self.presence,
         };
@@ -213,14 +224,18 @@ impl Observer for ObservedServer {
         join_all(looking).await;
     }
 
-    async fn write(&self, identity: Option<&Identity>, page: &mut Exposition) {
+    async fn write(&self, identity: Option<&ServerIdentity>, page: &mut Exposition) {
         if let Some(identity) = identity {
             let version = identity.version.split(' ').next().unwrap_or_default();
             let provider = self.provider();
-            self.presence
-                .write("postgres", version, provider.as_ref(), &mut Page::new(page));
+            self.presence.write(
+                "postgres",
+                version,
+                provider.as_ref(),
+                &mut ExpositionWriter::new(page),
+            );
         }
-        self.errors.write(&mut Page::new(page));
+        self.errors.write(&mut ExpositionWriter::new(page));
         if let Some(exporter) = &self.exporter {
             exporter.collect(page).await;
         }
@@ -229,12 +244,12 @@ impl Observer for ObservedServer {
 
 /// The excluded databases and users.
 #[derive(Clone, Copy, Debug)]
-struct Excluded<'o> {
+struct Exclusions<'o> {
     databases: &'o [String],
     users: &'o [String],
 }
 
-impl Excluded<'_> {
+impl Exclusions<'_> {
     /// SQL condition that `column` is not an excluded database.
     fn database(&self, column: &str) -> String {
         let always = std::iter::once("azure_maintenance");
@@ -255,7 +270,7 @@ impl Excluded<'_> {
 }
 
 /// Returns the only value of a result.
-fn single(rows: &Rows) -> &str {
+fn single(rows: &ResultSet) -> &str {
     let value = rows.rows.first().and_then(|row| row.first()?.as_deref());
     value.unwrap_or_default()
 }

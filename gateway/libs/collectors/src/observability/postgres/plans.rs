@@ -9,17 +9,17 @@ use serde_json::Value;
 
 use super::{
     super::{
-        Collector, EventSender, Fields, Throttle,
-        lexer::{Dialect, Kind, tokens},
-        plan::{About, Details, Step},
+        ColumnReader, DatabaseCollector, EventSender, KeyThrottle,
+        lexer::{SqlDialect, TokenKind, tokens},
+        plan::{PlanDetails, PlanNode, PlanSubject},
         statement::{is_cut, is_reading, redacted},
     },
-    Excluded, Server, single,
+    Exclusions, Server, single,
 };
 use crate::{
     observability::ObserveError,
-    postgres::Connection,
-    sql::{Lease, QueryError},
+    postgres::PostgresConnection,
+    sql::{ConnectionLease, QueryError},
 };
 
 /// Number of statement texts to fetch per query.
@@ -32,12 +32,12 @@ const LASTING: [&str; 2] = ["permission denied", "syntax error"];
 type Key = (String, String);
 
 /// The `explain_plans` collector.
-pub(super) struct Plans<'o> {
+pub(super) struct ExplainPlanCollector<'o> {
     interval: Duration,
     /// Fraction of the pending statements to explain per run.
     ratio: f64,
     server: &'o Server,
-    excluded: Excluded<'o>,
+    excluded: Exclusions<'o>,
     version: String,
     /// Statements waiting to be explained, and how many to take per run.
     waiting: Vec<Key>,
@@ -45,15 +45,15 @@ pub(super) struct Plans<'o> {
     /// Call count of each statement when it was last explained. `None` means it can never be
     /// explained.
     asked: HashMap<Key, Option<u64>>,
-    told: Throttle,
+    told: KeyThrottle,
 }
 
-impl<'o> Plans<'o> {
+impl<'o> ExplainPlanCollector<'o> {
     pub(super) fn new(
         interval: Duration,
         ratio: f64,
         server: &'o Server,
-        excluded: Excluded<'o>,
+        excluded: Exclusions<'o>,
         version: &str,
     ) -> Self {
         let number = version.split(' ').next().unwrap_or_default();
@@ -66,7 +66,7 @@ impl<'o> Plans<'o> {
             waiting: Vec::new(),
             batch: 0,
             asked: HashMap::new(),
-            told: Throttle::default(),
+            told: KeyThrottle::default(),
         }
     }
 
@@ -98,7 +98,7 @@ impl<'o> Plans<'o> {
     }
 
     /// Fetches the texts of statements.
-    async fn texts(&self, keys: &[Key]) -> Result<BTreeMap<Key, String>, ObserveError> {
+    async fn statement_queries(&self, keys: &[Key]) -> Result<BTreeMap<Key, String>, ObserveError> {
         let numbers = keys.iter().map(|(_, number)| number.as_str());
         let numbers: BTreeSet<&str> = numbers.collect();
         let query = format!(
@@ -108,7 +108,7 @@ impl<'o> Plans<'o> {
         );
         let rows = self.server.run_query(|_| query).await?;
         let texts = rows.rows.iter().map(|row| {
-            let mut fields = Fields::of(row);
+            let mut fields = ColumnReader::of(row);
             ((fields.text(), fields.text()), fields.text())
         });
         let texts = texts.filter(|(key, _)| keys.contains(key));
@@ -131,7 +131,7 @@ impl<'o> Plans<'o> {
                 Some(Err("query denylisted"))
             } else if is_cut(&text) {
                 Some(Err("query is truncated"))
-            } else if !is_reading(&text, Dialect::PostgreSql) {
+            } else if !is_reading(&text, SqlDialect::PostgreSql) {
                 Some(Err("query contains reserved word"))
             } else {
                 let lease = match &mut lease {
@@ -156,7 +156,7 @@ impl<'o> Plans<'o> {
                 }
             };
             if let Some(outcome) = outcome {
-                let about = About {
+                let about = PlanSubject {
                     engine: "PostgreSQL",
                     version: &self.version,
                     database,
@@ -172,7 +172,7 @@ impl<'o> Plans<'o> {
     }
 }
 
-impl Collector for Plans<'_> {
+impl DatabaseCollector for ExplainPlanCollector<'_> {
     const NAME: &'static str = "explain_plans";
 
     fn interval(&self) -> Duration {
@@ -188,7 +188,7 @@ impl Collector for Plans<'_> {
         let mut failed = Vec::new();
         for keys in batch.chunks(STATEMENTS) {
             let mut databases: BTreeMap<String, Vec<(String, String)>> = BTreeMap::new();
-            for ((database, number), text) in self.texts(keys).await? {
+            for ((database, number), text) in self.statement_queries(keys).await? {
                 databases.entry(database).or_default().push((number, text));
             }
             for (database, statements) in databases {
@@ -204,7 +204,7 @@ impl Collector for Plans<'_> {
 }
 
 fn read(row: &[Option<String>]) -> (Key, u64) {
-    let mut fields = Fields::of(row);
+    let mut fields = ColumnReader::of(row);
     (
         (fields.text(), fields.text()),
         fields.number().unwrap_or_default(),
@@ -217,9 +217,9 @@ fn joined((database, number): &Key) -> String {
 
 /// Makes the session read-only and forces generic plans.
 async fn prepare<'l>(
-    mut lease: Lease<'l, Connection>,
+    mut lease: ConnectionLease<'l, PostgresConnection>,
     database: &str,
-) -> Result<Lease<'l, Connection>, ObserveError> {
+) -> Result<ConnectionLease<'l, PostgresConnection>, ObserveError> {
     let settings = format!(
         "SET default_transaction_read_only = on; SET plan_cache_mode = force_generic_plan; \
          SET search_path = \"{}\", public",
@@ -229,7 +229,10 @@ async fn prepare<'l>(
     Ok(lease)
 }
 
-async fn plan(lease: &mut Lease<'_, Connection>, statement: &str) -> Result<Step, QueryError> {
+async fn plan(
+    lease: &mut ConnectionLease<'_, PostgresConnection>,
+    statement: &str,
+) -> Result<PlanNode, QueryError> {
     lease
         .run_query(&format!("PREPARE corten_plan AS {statement}"))
         .await?;
@@ -253,13 +256,13 @@ async fn plan(lease: &mut Lease<'_, Connection>, statement: &str) -> Result<Step
 
 /// Returns the number of parameters, which is the highest placeholder number.
 fn parameters(statement: &str) -> usize {
-    let places =
-        tokens(statement, Dialect::PostgreSql).filter(|token| token.kind == Kind::Parameter);
+    let places = tokens(statement, SqlDialect::PostgreSql)
+        .filter(|token| token.kind == TokenKind::Parameter);
     let numbers = places.filter_map(|token| token.text.strip_prefix('$')?.parse().ok());
     numbers.max().unwrap_or(0)
 }
 
-fn step(node: &Value) -> Step {
+fn step(node: &Value) -> PlanNode {
     let text = |name: &str| {
         let text = node[name].as_str().filter(|text| !text.is_empty());
         text.map(str::to_owned)
@@ -271,19 +274,19 @@ fn step(node: &Value) -> Step {
     let children = node["Plans"].as_array().map_or(&[][..], Vec::as_slice);
     let cost = |node: &Value| node["Total Cost"].as_f64().unwrap_or_default();
     let own = cost(node) - children.iter().map(cost).sum::<f64>();
-    Step {
+    PlanNode {
         operation: operation(node),
-        details: Details {
+        details: PlanDetails {
             estimated_rows: node["Plan Rows"].as_i64().unwrap_or_default(),
             estimated_cost: Some(((own * 100.0).round() / 100.0).max(0.0)),
             alias: text("Alias"),
             key_used: text("Index Name"),
             join_type: text("Join Type"),
             join_algorithm: (node["Node Type"] == "Hash Join").then_some("hash"),
-            condition: text("Filter").map(|filter| redacted(&filter, Dialect::PostgreSql)),
+            condition: text("Filter").map(|filter| redacted(&filter, SqlDialect::PostgreSql)),
             group_by_keys: texts("Group Key"),
             sort_keys: texts("Sort Key"),
-            ..Details::default()
+            ..PlanDetails::default()
         },
         children: children.iter().map(step).collect(),
     }

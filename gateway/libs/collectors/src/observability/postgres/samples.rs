@@ -8,12 +8,12 @@ use std::{
 
 use super::{
     super::{
-        Collector, EventSender, Fields, Line,
+        ColumnReader, DatabaseCollector, EventSender, LogLine,
         statement::traceparent,
-        text::{Text, duration},
+        text::{LogfmtBuilder, duration},
     },
-    Excluded, Samples, Server,
-    waits::{SampledWait, Wait, Waits, sorted},
+    Exclusions, QuerySampleOptions, Server,
+    waits::{SampledWait, WaitEvent, WaitTracker, sorted},
 };
 use crate::observability::ObserveError;
 
@@ -21,11 +21,11 @@ use crate::observability::ObserveError;
 const SINCE: u32 = 14;
 
 /// The `query_samples` collector.
-pub(super) struct Sessions<'o> {
-    options: &'o Samples,
+pub(super) struct QuerySampleCollector<'o> {
+    options: &'o QuerySampleOptions,
     server: &'o Server,
-    excluded: Excluded<'o>,
-    running: HashMap<Key, Statement>,
+    excluded: Exclusions<'o>,
+    running: HashMap<Key, TrackedStatement>,
     /// Finished statements that were already reported. A session lists one until it runs the next.
     told: HashSet<Key>,
 }
@@ -35,17 +35,17 @@ type Key = (i64, i64, Option<i64>);
 
 /// A statement that is being tracked.
 #[derive(Debug)]
-struct Statement {
-    last: Session,
+struct TrackedStatement {
+    last: SessionRow,
     /// CPU time in nanoseconds, as of the last sample without a wait event.
     on_processor: Option<i64>,
-    waits: Waits,
+    waits: WaitTracker,
     end: Option<i64>,
 }
 
 /// A row of `pg_stat_activity`. Times are Unix nanoseconds.
 #[derive(Clone, Debug, Default)]
-struct Session {
+struct SessionRow {
     now: i64,
     pid: i64,
     query_id: i64,
@@ -66,8 +66,12 @@ struct Session {
     text: String,
 }
 
-impl<'o> Sessions<'o> {
-    pub(super) fn new(options: &'o Samples, server: &'o Server, excluded: Excluded<'o>) -> Self {
+impl<'o> QuerySampleCollector<'o> {
+    pub(super) fn new(
+        options: &'o QuerySampleOptions,
+        server: &'o Server,
+        excluded: Exclusions<'o>,
+    ) -> Self {
         Self {
             options,
             server,
@@ -101,7 +105,7 @@ impl<'o> Sessions<'o> {
     }
 
     /// Processes a sample of sessions, and returns lines for the statements that have finished.
-    fn observe(&mut self, sessions: impl Iterator<Item = Session>) -> Vec<Line> {
+    fn observe(&mut self, sessions: impl Iterator<Item = SessionRow>) -> Vec<LogLine> {
         let (mut active, mut ended) = (HashSet::new(), HashSet::new());
         for session in sessions {
             let key = (session.pid, session.query_id, session.query_start);
@@ -111,10 +115,10 @@ impl<'o> Sessions<'o> {
                     statement.end = end;
                     statement.last.state = session.state;
                 } else if !self.told.contains(&key) {
-                    let statement = Statement {
+                    let statement = TrackedStatement {
                         last: session,
                         on_processor: None,
-                        waits: Waits::default(),
+                        waits: WaitTracker::default(),
                         end,
                     };
                     self.running.insert(key, statement);
@@ -134,7 +138,7 @@ impl<'o> Sessions<'o> {
         lines
     }
 
-    fn continue_session(&mut self, key: Key, session: Session) {
+    fn continue_session(&mut self, key: Key, session: SessionRow) {
         let wait = session.wait.clone().map(|(kind, event)| SampledWait {
             kind,
             event,
@@ -143,10 +147,10 @@ impl<'o> Sessions<'o> {
         });
         let (now, since) = (session.now, session.state_change);
         let last = self.running.get(&key).map(|statement| statement.last.now);
-        let statement = self.running.entry(key).or_insert_with(|| Statement {
-            last: Session::default(),
+        let statement = self.running.entry(key).or_insert_with(|| TrackedStatement {
+            last: SessionRow::default(),
             on_processor: None,
-            waits: Waits::default(),
+            waits: WaitTracker::default(),
             end: None,
         });
         if wait.is_none() && session.state == "active" {
@@ -157,7 +161,7 @@ impl<'o> Sessions<'o> {
     }
 }
 
-impl Collector for Sessions<'_> {
+impl DatabaseCollector for QuerySampleCollector<'_> {
     const NAME: &'static str = "query_samples";
 
     fn interval(&self) -> Duration {
@@ -172,7 +176,7 @@ impl Collector for Sessions<'_> {
         }
         let rows = lease.run_query(&query).await?;
         drop(lease);
-        let sessions = rows.rows.iter().map(|row| Session::read(row));
+        let sessions = rows.rows.iter().map(|row| SessionRow::read(row));
         // Other users' statements are hidden without the right privileges.
         let sessions = sessions.filter(|session| session.text != "<insufficient privilege>");
         let lines = self.observe(sessions);
@@ -181,11 +185,11 @@ impl Collector for Sessions<'_> {
     }
 }
 
-impl Session {
+impl SessionRow {
     /// Reads the columns in the order of the query.
     fn read(row: &[Option<String>]) -> Self {
-        let mut fields = Fields::of(row);
-        let time = |fields: &mut Fields<'_>| Some(fields.number::<i64>()? * 1000);
+        let mut fields = ColumnReader::of(row);
+        let time = |fields: &mut ColumnReader<'_>| Some(fields.number::<i64>()? * 1000);
         Self {
             now: time(&mut fields).unwrap_or_default(),
             pid: fields.number().unwrap_or_default(),
@@ -221,14 +225,14 @@ impl Session {
     }
 }
 
-impl Statement {
-    fn write(&self, options: &Samples, lines: &mut Vec<Line>) {
+impl TrackedStatement {
+    fn write(&self, options: &QuerySampleOptions, lines: &mut Vec<LogLine>) {
         let last = &self.last;
         let end = self.end.unwrap_or(last.now);
         let time = Some(last.query_start.unwrap_or(end));
         let since =
             |start: Option<i64>| start.map_or_else(String::new, |start| duration(end - start));
-        let text = Text::new()
+        let text = LogfmtBuilder::new()
             .pair("datname", &last.database)
             .pair("pid", last.pid)
             .pair("leader_pid", &last.leader)
@@ -245,12 +249,12 @@ impl Statement {
             .optional_pair("cpu_time", self.on_processor.map(duration))
             .optional_pair("query", options.shows_texts.then_some(&last.text))
             .optional_pair("traceparent", traceparent(&last.text));
-        lines.push(Line {
+        lines.push(LogLine {
             op: "query_sample",
             time,
             text: text.finish(),
         });
-        lines.extend(self.waits.found().iter().map(|wait| Line {
+        lines.extend(self.waits.found().iter().map(|wait| LogLine {
             op: if options.sorts_waits {
                 "wait_event_v2"
             } else {
@@ -261,7 +265,7 @@ impl Statement {
         }));
     }
 
-    fn wait(&self, wait: &Wait, options: &Samples) -> String {
+    fn wait(&self, wait: &WaitEvent, options: &QuerySampleOptions) -> String {
         let last = &self.last;
         let kind = if options.sorts_waits {
             sorted(&wait.kind, &wait.event)
@@ -269,7 +273,7 @@ impl Statement {
             &wait.kind
         };
         let blockers: Vec<String> = wait.blockers.iter().map(i64::to_string).collect();
-        Text::new()
+        LogfmtBuilder::new()
             .pair("datname", &last.database)
             .pair("pid", last.pid)
             .pair("leader_pid", &last.leader)
@@ -292,19 +296,19 @@ impl Statement {
 mod tests {
     use super::*;
     use crate::{
-        postgres::Source,
-        sql::{Pool, Rows},
+        postgres::DataSource,
+        sql::{ConnectionPool, ResultSet},
     };
 
     /// A session with PID 7 in the database `app`, at `now` seconds.
-    fn session(now: i64, state: &str, wait: &str, text: &str) -> Session {
+    fn session(now: i64, state: &str, wait: &str, text: &str) -> SessionRow {
         let now = (now * 1_000_000).to_string();
         let (kind, event) = if wait.is_empty() {
             ("-", "-")
         } else {
             ("Lock", wait)
         };
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &[],
             &[&[
                 &now,
@@ -329,22 +333,22 @@ mod tests {
                 text,
             ]],
         );
-        Session::read(&rows.rows[0])
+        SessionRow::read(&rows.rows[0])
     }
 
-    fn told(looks: &[&[Session]], shows_texts: bool) -> Vec<Vec<Line>> {
-        let options = Samples {
+    fn told(looks: &[&[SessionRow]], shows_texts: bool) -> Vec<Vec<LogLine>> {
+        let options = QuerySampleOptions {
             interval: Duration::from_secs(10),
             shows_texts,
             excludes_self: None,
             sorts_waits: false,
         };
-        let server = Pool::new(Source::parse("postgresql://").unwrap(), 1);
-        let excluded = Excluded {
+        let server = ConnectionPool::new(DataSource::parse("postgresql://").unwrap(), 1);
+        let excluded = Exclusions {
             databases: &[],
             users: &[],
         };
-        let mut sessions = Sessions::new(&options, &server, excluded);
+        let mut sessions = QuerySampleCollector::new(&options, &server, excluded);
         let looks = looks.iter();
         looks
             .map(|collect| sessions.observe(collect.iter().cloned()))
@@ -367,7 +371,7 @@ mod tests {
             ],
             false,
         );
-        let lines: Vec<&Line> = looks[3].iter().collect();
+        let lines: Vec<&LogLine> = looks[3].iter().collect();
         assert_eq!(
             lines[0].text,
             "level=\"info\" datname=\"app\" pid=\"7\" leader_pid=\"\" user=\"linus\" app=\"shop\" \

@@ -10,16 +10,16 @@ use serde_json::Value;
 
 use super::{
     super::{
-        Collector, EventSender, Fields, Line, Throttle, list,
-        table::{Column, ForeignKey, Index, Table, encoded},
-        text::Text,
+        ColumnReader, DatabaseCollector, EventSender, KeyThrottle, LogLine, list,
+        table::{ColumnDefinition, ForeignKey, IndexDefinition, TableDefinition, encoded},
+        text::LogfmtBuilder,
     },
-    Excluded, Server, Tables, lock,
+    Exclusions, Server, Tables, lock,
 };
 use crate::{
     observability::ObserveError,
-    postgres::Connection,
-    sql::{Lease, quoted},
+    postgres::PostgresConnection,
+    sql::{ConnectionLease, quoted},
 };
 
 /// Number of tables to describe per query.
@@ -33,19 +33,19 @@ const OWN: &str = "n.nspname NOT IN ('information_schema', 'pg_catalog', 'pg_toa
 type TableName = (String, String);
 
 /// The `schema_details` collector.
-pub(super) struct Schema<'o> {
+pub(super) struct SchemaCollector<'o> {
     interval: Duration,
     server: &'o Server,
-    excluded: Excluded<'o>,
+    excluded: Exclusions<'o>,
     tables: Tables,
-    told: Throttle,
+    told: KeyThrottle,
 }
 
-impl<'o> Schema<'o> {
+impl<'o> SchemaCollector<'o> {
     pub(super) fn new(
         interval: Duration,
         server: &'o Server,
-        excluded: Excluded<'o>,
+        excluded: Exclusions<'o>,
         tables: Tables,
     ) -> Self {
         Self {
@@ -53,7 +53,7 @@ impl<'o> Schema<'o> {
             server,
             excluded,
             tables,
-            told: Throttle::default(),
+            told: KeyThrottle::default(),
         }
     }
 
@@ -72,9 +72,9 @@ impl<'o> Schema<'o> {
         let places: BTreeSet<TableName> = rows
             .rows
             .iter()
-            .map(|row| place(&mut Fields::of(row)))
+            .map(|row| place(&mut ColumnReader::of(row)))
             .collect();
-        let detected = places.iter().map(|place| Line {
+        let detected = places.iter().map(|place| LogLine {
             op: "table_detection",
             time: None,
             text: about(database, place).finish(),
@@ -86,7 +86,7 @@ impl<'o> Schema<'o> {
         let due: Vec<TableName> = places.iter().filter(due).cloned().collect();
         for some in due.chunks(TABLES) {
             let found = describe(&mut lease, some).await?;
-            let lines = found.iter().map(|(place, table)| Line {
+            let lines = found.iter().map(|(place, table)| LogLine {
                 op: "create_statement",
                 time: None,
                 text: about(database, place)
@@ -102,7 +102,7 @@ impl<'o> Schema<'o> {
     }
 }
 
-impl Collector for Schema<'_> {
+impl DatabaseCollector for SchemaCollector<'_> {
     const NAME: &'static str = "schema_details";
 
     fn interval(&self) -> Duration {
@@ -147,12 +147,12 @@ fn key(database: &str, (schema, table): &TableName) -> String {
     [database, schema, table].join("\0")
 }
 
-fn place(fields: &mut Fields<'_>) -> TableName {
+fn place(fields: &mut ColumnReader<'_>) -> TableName {
     (fields.text(), fields.text())
 }
 
-fn about(database: &str, (schema, table): &TableName) -> Text {
-    Text::new()
+fn about(database: &str, (schema, table): &TableName) -> LogfmtBuilder {
+    LogfmtBuilder::new()
         .pair("datname", database)
         .pair("schema", schema)
         .pair("table", table)
@@ -160,9 +160,9 @@ fn about(database: &str, (schema, table): &TableName) -> Text {
 
 /// Fetches the columns, indexes and foreign keys of tables.
 async fn describe(
-    lease: &mut Lease<'_, Connection>,
+    lease: &mut ConnectionLease<'_, PostgresConnection>,
     places: &[TableName],
-) -> Result<BTreeMap<TableName, Table>, ObserveError> {
+) -> Result<BTreeMap<TableName, TableDefinition>, ObserveError> {
     let names = list(places.iter().map(|(schema, _)| schema.as_str()), quoted);
     let pairs = places
         .iter()
@@ -200,9 +200,9 @@ async fn describe(
             JOIN pg_attribute b ON b.attrelid = r.oid AND b.attnum = k.confkey[p] \
          WHERE {chosen} AND k.contype = 'f' ORDER BY 1, 2, 3, p"
     );
-    let mut tables: BTreeMap<TableName, Table> = BTreeMap::new();
+    let mut tables: BTreeMap<TableName, TableDefinition> = BTreeMap::new();
     for row in &lease.run_query(&columns).await?.rows {
-        let mut fields = Fields::of(row);
+        let mut fields = ColumnReader::of(row);
         tables
             .entry(place(&mut fields))
             .or_default()
@@ -210,7 +210,7 @@ async fn describe(
             .push(column(fields));
     }
     for row in &lease.run_query(&indexes).await?.rows {
-        let mut fields = Fields::of(row);
+        let mut fields = ColumnReader::of(row);
         tables
             .entry(place(&mut fields))
             .or_default()
@@ -218,7 +218,7 @@ async fn describe(
             .push(index(fields));
     }
     for row in &lease.run_query(&keys).await?.rows {
-        let mut fields = Fields::of(row);
+        let mut fields = ColumnReader::of(row);
         let place = place(&mut fields);
         let [
             name,
@@ -240,11 +240,11 @@ async fn describe(
     Ok(tables)
 }
 
-fn column(mut fields: Fields<'_>) -> Column {
+fn column(mut fields: ColumnReader<'_>) -> ColumnDefinition {
     let (name, kind, not_null) = (fields.text(), fields.text(), fields.flag());
     let default_value = fields.text();
     let is_identity = matches!(fields.next(), Some("a" | "d"));
-    Column {
+    ColumnDefinition {
         name,
         kind,
         not_null,
@@ -254,7 +254,7 @@ fn column(mut fields: Fields<'_>) -> Column {
     }
 }
 
-fn index(mut fields: Fields<'_>) -> Index {
+fn index(mut fields: ColumnReader<'_>) -> IndexDefinition {
     let (name, kind, unique) = (fields.text(), fields.text(), fields.flag());
     let mut names = || -> Option<Vec<String>> {
         let names: Value = serde_json::from_str(fields.next()?).ok()?;
@@ -262,7 +262,7 @@ fn index(mut fields: Fields<'_>) -> Index {
         Some(names.map(str::to_owned).collect())
     };
     let (columns, expressions) = (names(), names().unwrap_or_default());
-    Index {
+    IndexDefinition {
         name,
         kind,
         columns,
@@ -276,15 +276,15 @@ fn index(mut fields: Fields<'_>) -> Index {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sql::Rows;
+    use crate::sql::ResultSet;
 
-    fn fields(rows: &Rows) -> Fields<'_> {
-        Fields::of(&rows.rows[0])
+    fn fields(rows: &ResultSet) -> ColumnReader<'_> {
+        ColumnReader::of(&rows.rows[0])
     }
 
     #[test]
     fn parses_columns_and_indexes() {
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &[],
             &[&[
                 "id",
@@ -297,7 +297,7 @@ mod tests {
         );
         let found = column(fields(&rows));
         assert!(found.auto_increment && found.primary_key && found.not_null);
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &[],
             &[&["i", "btree", "t", "[\"a\", \"b\"]", "[\"lower(c)\"]", "f"]],
         );
@@ -307,7 +307,7 @@ mod tests {
             (found.expressions, found.nullable),
             (vec!["lower(c)".to_owned()], true)
         );
-        let rows = Rows::of(&[], &[&["i", "btree", "f", "-", "[\"lower(c)\"]", "t"]]);
+        let rows = ResultSet::of(&[], &[&["i", "btree", "f", "-", "[\"lower(c)\"]", "t"]]);
         assert_eq!(index(fields(&rows)).columns, None);
     }
 }

@@ -4,30 +4,30 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     super::{
-        Collector, EventSender, Fields, Line,
+        ColumnReader, DatabaseCollector, EventSender, LogLine,
         fingerprint::fingerprint,
-        lexer::Dialect,
-        statement::{Name, bare, tables},
-        text::Text,
+        lexer::SqlDialect,
+        statement::{TableName, bare, tables},
+        text::LogfmtBuilder,
     },
-    Excluded, Server, Tables, lock,
+    Exclusions, Server, Tables, lock,
 };
 use crate::observability::ObserveError;
 
 /// The `query_details` collector, which reads `pg_stat_statements`.
-pub(super) struct Statements<'o> {
+pub(super) struct QueryDetailsCollector<'o> {
     pub(super) interval: Duration,
     /// Maximum number of statements.
     pub(super) limit: u64,
     pub(super) server: &'o Server,
-    pub(super) excluded: Excluded<'o>,
+    pub(super) excluded: Exclusions<'o>,
     /// The known tables, if the schema collector is enabled.
     pub(super) tables: Option<Tables>,
     /// Whether to add the fingerprints that logged errors refer to.
     pub(super) with_fingerprints: bool,
 }
 
-impl Collector for Statements<'_> {
+impl DatabaseCollector for QueryDetailsCollector<'_> {
     const NAME: &'static str = "query_details";
 
     fn interval(&self) -> Duration {
@@ -50,7 +50,7 @@ impl Collector for Statements<'_> {
         let (tables, none) = (tables.unwrap_or_default(), BTreeSet::new());
         let mut lines = Vec::new();
         for row in &rows.rows {
-            let mut fields = Fields::of(row);
+            let mut fields = ColumnReader::of(row);
             let [id, database, statement] = std::array::from_fn(|_| fields.text());
             let known = tables.get(&database).unwrap_or(&none);
             let number = self.with_fingerprints.then(|| fingerprint(&statement));
@@ -69,20 +69,20 @@ fn write(
     database: &str,
     statement: &str,
     known: &BTreeSet<(String, String)>,
-    lines: &mut Vec<Line>,
+    lines: &mut Vec<LogLine>,
 ) {
-    let mut add = |op, text: Text| {
+    let mut add = |op, text: LogfmtBuilder| {
         let (time, text) = (None, text.finish());
-        lines.push(Line { op, time, text });
+        lines.push(LogLine { op, time, text });
     };
-    let text = Text::new()
+    let text = LogfmtBuilder::new()
         .pair("queryid", id)
         .optional_pair("query_fingerprint", number)
-        .pair("querytext", bare(statement, Dialect::PostgreSql))
+        .pair("querytext", bare(statement, SqlDialect::PostgreSql))
         .pair("datname", database);
     add("query_association", text);
-    for name in tables(statement, Dialect::PostgreSql) {
-        let text = Text::new()
+    for name in tables(statement, SqlDialect::PostgreSql) {
+        let text = LogfmtBuilder::new()
             .pair("queryid", id)
             .pair("datname", database)
             .pair("table", &name)
@@ -92,7 +92,7 @@ fn write(
 }
 
 /// Whether the table exists. An unqualified name can match any schema.
-fn is_known(name: &Name, known: &BTreeSet<(String, String)>) -> bool {
+fn is_known(name: &TableName, known: &BTreeSet<(String, String)>) -> bool {
     match &name.schema {
         Some(schema) => known.contains(&(schema.clone(), name.table.clone())),
         None => known.iter().any(|(_, table)| *table == name.table),

@@ -2,7 +2,7 @@
 
 /// A wait event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Wait {
+pub(super) struct WaitEvent {
     pub(super) kind: String,
     pub(super) event: String,
     /// Process IDs of the blocking sessions, sorted.
@@ -14,7 +14,7 @@ pub(super) struct Wait {
     seen: i64,
 }
 
-impl Wait {
+impl WaitEvent {
     /// Lower bound of the duration, in nanoseconds.
     pub(super) fn length(&self) -> i64 {
         (self.seen - self.begun).max(0)
@@ -32,13 +32,13 @@ pub(super) struct SampledWait {
 
 /// The wait events of one statement.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Waits {
-    found: Vec<Wait>,
+pub(super) struct WaitTracker {
+    found: Vec<WaitEvent>,
     /// Whether the last event may still be in progress.
     is_open: bool,
 }
 
-impl Waits {
+impl WaitTracker {
     /// Records a sample taken at `now`. A new event starts at the session's state change `since`,
     /// but not before the previous sample.
     pub(super) fn observe(
@@ -60,7 +60,7 @@ impl Waits {
             open.seen = now;
             return;
         }
-        self.found.push(Wait {
+        self.found.push(WaitEvent {
             kind: seen.kind,
             event: seen.event,
             blockers: seen.blockers,
@@ -71,7 +71,7 @@ impl Waits {
         self.is_open = true;
     }
 
-    pub(super) fn found(&self) -> &[Wait] {
+    pub(super) fn found(&self) -> &[WaitEvent] {
         &self.found
     }
 }
@@ -119,7 +119,7 @@ mod tests {
                 state: "active".to_owned(),
             })
         };
-        let mut waits = Waits::default();
+        let mut waits = WaitTracker::default();
         waits.observe(seen("relation", &[7]), 10, Some(4), None);
         waits.observe(seen("relation", &[7]), 20, Some(4), Some(10));
         waits.observe(seen("relation", &[8]), 30, Some(4), Some(20));

@@ -1,8 +1,8 @@
 //! Converts the `k8sattributes` processor.
 
-use crate::table::{Field, block, blocks, boolean, custom, duration, ignored, text, texts};
+use crate::table::{FieldMapping, block, blocks, boolean, custom, duration, ignored, text, texts};
 
-pub(super) const FIELDS: &[Field] = &[
+pub(super) const FIELDS: &[FieldMapping] = &[
     text("auth_type").default("serviceAccount"),
     ignored("context", "the kubeconfig's current context is used"),
     boolean("passthrough"),
@@ -28,7 +28,7 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     custom("pod_association", |converter, processor, body| {
         // In the legacy form, an association without `sources` is itself a source.
-        const SOURCES: &[Field] = &[blocks("sources", SOURCE).named("source")];
+        const SOURCES: &[FieldMapping] = &[blocks("sources", SOURCE).named("source")];
         for association in processor
             .get("pod_association")
             .into_iter()
@@ -37,7 +37,7 @@ pub(super) const FIELDS: &[Field] = &[
             let made = match association.get("sources") {
                 Some(_) => converter.convert(SOURCES, association),
                 None => {
-                    let mut made = crate::body::Body::default();
+                    let mut made = crate::body::BlockBody::default();
                     made.block("source", converter.convert(SOURCE, association));
                     made
                 }
@@ -52,17 +52,17 @@ pub(super) const FIELDS: &[Field] = &[
     duration("pod_delete_grace_period").default("2m"),
 ];
 
-const KEY: &[Field] = &[
+const KEY: &[FieldMapping] = &[
     text("tag_name"),
     text("key"),
     text("key_regex"),
     text("from").default("pod"),
 ];
 
-const VALUE: &[Field] = &[
+const VALUE: &[FieldMapping] = &[
     text("key"),
     text("value").required().absent(""),
     text("op").default("equals"),
 ];
 
-const SOURCE: &[Field] = &[text("from"), text("name")];
+const SOURCE: &[FieldMapping] = &[text("from"), text("name")];

@@ -1,14 +1,14 @@
 //! Converts the `resource` processor to OTTL statements.
 
 use crate::{
-    body::{Body, list, quote},
-    table::{Converter, Field, any, custom, text},
-    yaml::Node,
+    body::{BlockBody, list, quote},
+    table::{Converter, FieldMapping, any, custom, text},
+    yaml::YamlNode,
 };
 
-pub(super) const FIELDS: &[Field] = &[custom("attributes", statements)];
+pub(super) const FIELDS: &[FieldMapping] = &[custom("attributes", statements)];
 
-const ACTION: &[Field] = &[
+const ACTION: &[FieldMapping] = &[
     text("key"),
     any("value"),
     text("from_attribute"),
@@ -19,11 +19,11 @@ const ACTION: &[Field] = &[
 ];
 
 /// Emits the same statements for each signal.
-fn statements(converter: &mut Converter, processor: &Node, body: &mut Body) {
+fn statements(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody) {
     let mut statements = Vec::new();
     for action in processor
         .get("attributes")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default()
     {
         converter.convert(ACTION, action);
@@ -37,14 +37,14 @@ fn statements(converter: &mut Converter, processor: &Node, body: &mut Body) {
         }
     }
     for signal in ["trace_statements", "metric_statements", "log_statements"] {
-        let mut group = Body::default();
+        let mut group = BlockBody::default();
         group.set("context", quote("resource"));
         group.set("statements", list(&statements));
         body.block(signal, group);
     }
 }
 
-fn statement(action: &Node) -> Option<String> {
+fn statement(action: &YamlNode) -> Option<String> {
     let key = quote(action.text_of("key"));
     let from = action.text_of("from_attribute");
     let value = match action.get("value") {
@@ -74,7 +74,7 @@ fn statement(action: &Node) -> Option<String> {
 }
 
 /// Formats a value as an OTTL literal, keeping the type of numbers and booleans.
-fn literal(value: &Node) -> Option<String> {
+fn literal(value: &YamlNode) -> Option<String> {
     let text = value.text()?;
     let typed =
         value.is_plain() && (text.parse::<f64>().is_ok() || matches!(text, "true" | "false"));

@@ -1,10 +1,10 @@
 //! Converts tail sampling policies.
 
 use crate::table::{
-    Field, also, any, block, blocks, boolean, duration, ignored, number, text, texts,
+    FieldMapping, also, any, block, blocks, boolean, duration, ignored, number, text, texts,
 };
 
-pub(super) const FIELDS: &[Field] = &[
+pub(super) const FIELDS: &[FieldMapping] = &[
     blocks("policies", POLICY).named("policy"),
     duration("decision_wait").default("30s"),
     duration("decision_wait_after_root_received"),
@@ -21,7 +21,7 @@ pub(super) const FIELDS: &[Field] = &[
     ),
 ];
 
-const POLICY: &[Field] = &[
+const POLICY: &[FieldMapping] = &[
     also(SIMPLE),
     block(
         "composite",
@@ -40,9 +40,9 @@ const POLICY: &[Field] = &[
     block("drop", &[blocks("drop_sub_policy", SIMPLE)]),
 ];
 
-const AND: Field = block("and", &[blocks("and_sub_policy", SIMPLE)]);
+const AND: FieldMapping = block("and", &[blocks("and_sub_policy", SIMPLE)]);
 
-const SIMPLE: &[Field] = &[
+const SIMPLE: &[FieldMapping] = &[
     text("name"),
     text("type"),
     block(

@@ -3,12 +3,12 @@
 use crate::{
     otelcol::transport::{SERVER_TLS, refer},
     table::{
-        Field, also, any, block, blocks, boolean, bytes, custom, duration, map, number, text,
-        texts, unsupported,
+        FieldMapping, also, any, block, blocks, boolean, bytes, custom, duration, map, number,
+        text, texts, unsupported,
     },
 };
 
-pub(super) const FILELOG: &[Field] = &[
+pub(super) const FILELOG: &[FieldMapping] = &[
     texts("include"),
     texts("exclude"),
     duration("exclude_older_than"),
@@ -60,9 +60,9 @@ pub(super) const FILELOG: &[Field] = &[
     }),
 ];
 
-pub(super) const TCPLOG: &[Field] = &[also(TCP), also(PLAIN), RETRY];
+pub(super) const TCPLOG: &[FieldMapping] = &[also(TCP), also(PLAIN), RETRY];
 
-pub(super) const SYSLOG: &[Field] = &[
+pub(super) const SYSLOG: &[FieldMapping] = &[
     text("protocol").default("rfc5424"),
     text("location").default("UTC"),
     boolean("enable_octet_counting"),
@@ -92,7 +92,7 @@ pub(super) const SYSLOG: &[Field] = &[
     RETRY,
 ];
 
-const TCP: &[Field] = &[
+const TCP: &[FieldMapping] = &[
     text("listen_address"),
     bytes("max_log_size").default("1MiB"),
     block("tls", SERVER_TLS),
@@ -102,7 +102,7 @@ const TCP: &[Field] = &[
 ];
 
 /// The settings for decoding and splitting lines.
-const SPLIT: &[Field] = &[
+const SPLIT: &[FieldMapping] = &[
     text("encoding").default("utf-8"),
     block(
         "multiline",
@@ -119,13 +119,13 @@ const SPLIT: &[Field] = &[
 const BEHIND: &str = "rewrite it as statements in a downstream `otelcol.processor.transform`";
 
 /// Settings that these components do not support.
-const PLAIN: &[Field] = &[
+const PLAIN: &[FieldMapping] = &[
     unsupported("attributes", BEHIND),
     unsupported("resource", BEHIND),
     unsupported("operators", BEHIND),
 ];
 
-const RETRY: Field = block(
+const RETRY: FieldMapping = block(
     "retry_on_failure",
     &[
         boolean("enabled"),

@@ -2,16 +2,17 @@
 
 use super::{MISSING, connect, servers};
 use crate::{
-    body::{Body, list},
+    body::{BlockBody, list},
     http_client::TLS,
     promtail::JobConversion,
     relabel,
     table::{
-        Converter, Field, block, boolean, duration, elsewhere, map, number, text, texts, within,
+        Converter, FieldMapping, block, boolean, duration, elsewhere, map, number, text, texts,
+        within,
     },
 };
 
-const KAFKA: &[Field] = &[
+const KAFKA: &[FieldMapping] = &[
     texts("brokers"),
     texts("topics"),
     text("group_id")
@@ -40,7 +41,7 @@ const KAFKA: &[Field] = &[
     map("labels"),
 ];
 
-const CLOUDFLARE: &[Field] = &[
+const CLOUDFLARE: &[FieldMapping] = &[
     text("api_token"),
     text("zone_id"),
     map("labels"),
@@ -50,13 +51,13 @@ const CLOUDFLARE: &[Field] = &[
     texts("additional_fields"),
 ];
 
-const HEROKU: &[Field] = &[
+const HEROKU: &[FieldMapping] = &[
     elsewhere("server"),
     map("labels"),
     boolean("use_incoming_timestamp"),
 ];
 
-const GCPLOG: &[Field] = &[
+const GCPLOG: &[FieldMapping] = &[
     elsewhere("subscription_type"),
     elsewhere("project_id"),
     elsewhere("subscription"),
@@ -67,8 +68,8 @@ const GCPLOG: &[Field] = &[
     boolean("use_full_line"),
 ];
 
-const PULL: &[Field] = &[text("project_id"), text("subscription")];
-const PUSH: &[Field] = &[duration("push_timeout")];
+const PULL: &[FieldMapping] = &[text("project_id"), text("subscription")];
+const PUSH: &[FieldMapping] = &[duration("push_timeout")];
 
 pub(in crate::promtail) fn convert(job: &mut JobConversion<'_>, converter: &mut Converter) {
     kafka(job, converter);
@@ -101,7 +102,7 @@ fn cloudflare(job: &mut JobConversion<'_>, converter: &mut Converter) {
     let mut receivers = job.receivers(converter);
     let rules = job.node.get("relabel_configs");
     if let Some(rules) = rules.filter(|rules| !rules.elements().is_empty()) {
-        let mut relabel = Body::default();
+        let mut relabel = BlockBody::default();
         relabel.set("forward_to", receivers);
         relabel::rules(converter, rules, &mut relabel);
         job.push("loki.relabel", relabel);
@@ -117,7 +118,7 @@ fn gcplog(job: &mut JobConversion<'_>, converter: &mut Converter) {
     let Some(gcplog) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {
         return;
     };
-    let mut source = Body::default();
+    let mut source = BlockBody::default();
     let mut target = converter.convert(GCPLOG, &gcplog.value);
     if converter.constant(&gcplog.value, "subscription_type") == "push" {
         target.append(converter.part(PUSH, &gcplog.value));

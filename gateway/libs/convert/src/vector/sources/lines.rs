@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use super::{convert_settings, duration};
 use crate::{
-    body::{Body, label, list, quote},
+    body::{BlockBody, label, list, quote},
     events::{self, choice, escape},
     table::{
-        Converter, Field, FieldKind, elsewhere, ignored, moved, number, sorted_object, text, texts,
-        unsupported,
+        Converter, FieldKind, FieldMapping, elsewhere, ignored, moved, number, sorted_object, text,
+        texts, unsupported,
     },
     vector::{VectorTopology, block},
     wiring::DataModel,
-    yaml::{Entry, Node},
+    yaml::{MapEntry, YamlNode},
 };
 
 /// Adds a source component that forwards to the source's consumers.
-fn lines(vector: &mut VectorTopology<'_>, component: &str, source: &Entry, mut body: Body) {
+fn lines(vector: &mut VectorTopology<'_>, component: &str, source: &MapEntry, mut body: BlockBody) {
     let receivers = vector.receivers(&source.key, "", DataModel::Lines);
     body.set("forward_to", list(&receivers));
     vector
@@ -26,9 +26,14 @@ fn lines(vector: &mut VectorTopology<'_>, component: &str, source: &Entry, mut b
 }
 
 /// A component with rules that others refer to.
-fn relabel(vector: &mut VectorTopology<'_>, source: &Entry, rules: Vec<Body>, body: &mut Body) {
+fn relabel(
+    vector: &mut VectorTopology<'_>,
+    source: &MapEntry,
+    rules: Vec<BlockBody>,
+    body: &mut BlockBody,
+) {
     if !rules.is_empty() {
-        let mut relabel = Body::default();
+        let mut relabel = BlockBody::default();
         relabel.set("forward_to", "[]");
         rules
             .into_iter()
@@ -43,13 +48,13 @@ fn relabel(vector: &mut VectorTopology<'_>, source: &Entry, rules: Vec<Body>, bo
 }
 
 /// Builds a regular expression that matches any of the strings.
-fn one_of(node: &Node) -> String {
-    let texts = node.elements().iter().filter_map(Node::text);
+fn one_of(node: &YamlNode) -> String {
+    let texts = node.elements().iter().filter_map(YamlNode::text);
     texts.map(escape).collect::<Vec<_>>().join("|")
 }
 
 /// Reports the settings that rename a source's fields or change how its lines are assembled.
-fn require_defaults(converter: &mut Converter, source: &Entry) {
+fn require_defaults(converter: &mut Converter, source: &MapEntry) {
     for (key, value, alternative) in [
         ("file_key", "file", "use the default field name"),
         ("host_key", "host", "use the default field name"),
@@ -63,8 +68,8 @@ fn require_defaults(converter: &mut Converter, source: &Entry) {
     }
 }
 
-pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
-    const FIELDS: &[Field] = &[
+pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("include"),
         elsewhere("exclude"),
         elsewhere("read_from"),
@@ -97,13 +102,13 @@ pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
     let exclude = source
         .value
         .get("exclude")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default();
     let exclude = match exclude {
         [] => None,
         [one] => Some(converter.text(one)),
         several => {
-            let paths: Vec<_> = several.iter().filter_map(Node::text).collect();
+            let paths: Vec<_> = several.iter().filter_map(YamlNode::text).collect();
             Some(
                 converter
                     .variables
@@ -115,7 +120,7 @@ pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
     for path in source
         .value
         .get("include")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default()
     {
         let mut target = vec![("__path__".to_owned(), converter.text(path))];
@@ -129,7 +134,7 @@ pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
         }
         targets.push(sorted_object(target));
     }
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     body.set("targets", list(&targets));
     if source.value.text_of("read_from") == "end" {
         body.set("tail_from_end", "true");
@@ -139,23 +144,23 @@ pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
     if let Some(charset) = encoding {
         body.set("encoding", converter.text(charset));
     }
-    let mut matching = Body::default();
+    let mut matching = BlockBody::default();
     matching.set("enabled", "true");
     let age = ["ignore_older_secs", "ignore_older"].map(|key| source.value.text_of(key));
     if let Some(age) = age.iter().find_map(|age| duration(age)) {
         matching.set("ignore_older_than", quote(&syntax::format_duration(age)));
     }
     body.block("file_match", matching);
-    tail(vector, converter, source, body, Body::default());
+    tail(vector, converter, source, body, BlockBody::default());
 }
 
 /// Adds a file source, followed by a `loki.process` if there are stages.
 fn tail(
     vector: &mut VectorTopology<'_>,
     converter: &mut Converter,
-    source: &Entry,
-    mut body: Body,
-    mut stages: Body,
+    source: &MapEntry,
+    mut body: BlockBody,
+    mut stages: BlockBody,
 ) {
     if let Some(multiline) = source.value.get("multiline") {
         let begins = ["halt_before", ""].contains(&multiline.text_of("mode"));
@@ -169,7 +174,7 @@ fn tail(
                  `start_pattern` and `condition_pattern`; check `firstline` in the result";
             converter.report.error(multiline.line, message);
         }
-        let mut stage = Body::default();
+        let mut stage = BlockBody::default();
         let first = multiline.get(key).cloned().unwrap_or_default();
         stage.set("firstline", converter.text(&first));
         if let Ok(millis) = multiline.text_of("timeout_ms").parse::<u64>() {
@@ -220,8 +225,8 @@ pub(super) const POD_FIELDS: &[(&str, &str)] = &[
     ("host", "__meta_kubernetes_pod_node_name"),
 ];
 
-pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
-    const FIELDS: &[Field] = &[
+pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("extra_label_selector"),
         elsewhere("extra_field_selector"),
         elsewhere("self_node_name"),
@@ -267,7 +272,7 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
     );
     let message = "the `vector.dev/exclude` namespace label and the `vector.dev/exclude-containers` annotation are not honoured; if you use them, add relabel rules";
     converter.report.warn(source.line, message);
-    let mut selector = Body::default();
+    let mut selector = BlockBody::default();
     let mut node = match source.value.get("self_node_name") {
         Some(node) => converter.text(node),
         None => "sys.env(\"VECTOR_SELF_NODE_NAME\")".to_owned(),
@@ -286,7 +291,7 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
     )];
     rules.extend(events::rules(&vector.read, POD_FIELDS));
     for start in vector.pod_labels().collect::<BTreeSet<_>>() {
-        let mut rule = Body::default();
+        let mut rule = BlockBody::default();
         rule.set("action", quote("labelmap"));
         rule.set("regex", quote("__meta_kubernetes_pod_label_(.+)"));
         if !start.is_empty() {
@@ -304,18 +309,22 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
             converter.report.error(entry.line, message);
         }
     }
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     body.set("targets", targets);
-    let mut matching = Body::default();
+    let mut matching = BlockBody::default();
     matching.set("enabled", "true");
     body.block("file_match", matching);
-    let mut stages = Body::default();
-    stages.block("stage.cri", Body::default());
+    let mut stages = BlockBody::default();
+    stages.block("stage.cri", BlockBody::default());
     tail(vector, converter, source, body, stages);
 }
 
-pub(super) fn journal(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
-    const FIELDS: &[Field] = &[
+pub(super) fn journal(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    source: &MapEntry,
+) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("include_units"),
         elsewhere("units"),
         elsewhere("exclude_units"),
@@ -354,14 +363,14 @@ pub(super) fn journal(vector: &mut VectorTopology<'_>, converter: &mut Converter
         let units = source
             .value
             .get(key)
-            .map(Node::elements)
+            .map(YamlNode::elements)
             .unwrap_or_default();
-        let units = units.iter().filter_map(Node::text);
+        let units = units.iter().filter_map(YamlNode::text);
         matches.extend(units.map(|unit| format!("_SYSTEMD_UNIT={}", whole(unit))));
     }
-    let fields = source.value.get("include_matches").map(Node::entries);
+    let fields = source.value.get("include_matches").map(YamlNode::entries);
     for field in fields.unwrap_or_default() {
-        let values = field.value.elements().iter().filter_map(Node::text);
+        let values = field.value.elements().iter().filter_map(YamlNode::text);
         matches.extend(values.map(|value| format!("{}={value}", field.key)));
     }
     let field_of = |one: &String| one.split('=').next().map(ToOwned::to_owned);
@@ -395,7 +404,7 @@ pub(super) fn journal(vector: &mut VectorTopology<'_>, converter: &mut Converter
     meta.push(("host", "__journal__hostname"));
     let mut rules = events::rules(&vector.read, &meta);
     if let Some(units) = source.value.get("exclude_units") {
-        let units = units.elements().iter().filter_map(Node::text);
+        let units = units.elements().iter().filter_map(YamlNode::text);
         let units: Vec<_> = units.map(|unit| escape(&whole(unit))).collect();
         rules.push(choice(UNIT, &units.join("|"), "drop"));
     }
@@ -403,8 +412,12 @@ pub(super) fn journal(vector: &mut VectorTopology<'_>, converter: &mut Converter
     lines(vector, "loki.source.journal", source, body);
 }
 
-pub(super) fn docker(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
-    const FIELDS: &[Field] = &[
+pub(super) fn docker(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    source: &MapEntry,
+) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("docker_host"),
         elsewhere("include_containers"),
         elsewhere("exclude_containers"),
@@ -436,10 +449,10 @@ pub(super) fn docker(vector: &mut VectorTopology<'_>, converter: &mut Converter,
         Some(host) => converter.text(host),
         None => quote("unix:///var/run/docker.sock"),
     };
-    let mut discovery = Body::default();
+    let mut discovery = BlockBody::default();
     discovery.set("host", host.clone());
     if let Some(labels) = source.value.get("include_labels") {
-        let mut filter = Body::default();
+        let mut filter = BlockBody::default();
         filter.set("name", quote("label"));
         filter.set("values", converter.collection(FieldKind::Texts, labels));
         discovery.block("filter", filter);
@@ -461,7 +474,7 @@ pub(super) fn docker(vector: &mut VectorTopology<'_>, converter: &mut Converter,
         }
     }
     if !choices.is_empty() {
-        let mut relabel = Body::default();
+        let mut relabel = BlockBody::default();
         relabel.set("targets", targets);
         choices
             .into_iter()
@@ -472,7 +485,7 @@ pub(super) fn docker(vector: &mut VectorTopology<'_>, converter: &mut Converter,
             .push(block("discovery.relabel", &source.key, relabel));
         targets = format!("discovery.relabel.{key}.output");
     }
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     body.set("host", host);
     body.set("targets", targets);
     if vector.read.contains("host") {
@@ -493,8 +506,12 @@ pub(super) fn docker(vector: &mut VectorTopology<'_>, converter: &mut Converter,
     lines(vector, "loki.source.docker", source, body);
 }
 
-pub(super) fn syslog(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
-    const FIELDS: &[Field] = &[
+pub(super) fn syslog(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    source: &MapEntry,
+) {
+    const FIELDS: &[FieldMapping] = &[
         text("address"),
         text("mode").named("protocol").default("tcp"),
         number("max_length")
@@ -525,15 +542,15 @@ pub(super) fn syslog(vector: &mut VectorTopology<'_>, converter: &mut Converter,
     require_defaults(converter, source);
     let mut listener = convert_settings(converter, FIELDS, source);
     listener.set("use_incoming_timestamp", "true");
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     body.block("listener", listener);
     let rules = events::rules(&vector.read, META);
     relabel(vector, source, rules, &mut body);
     lines(vector, "loki.source.syslog", source, body);
 }
 
-pub(super) fn kafka(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
-    const FIELDS: &[Field] = &[
+pub(super) fn kafka(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("bootstrap_servers"),
         text("group_id"),
         texts("topics"),

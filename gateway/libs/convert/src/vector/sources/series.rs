@@ -4,21 +4,28 @@ use std::time::Duration;
 
 use super::{convert_settings, duration};
 use crate::{
-    body::{Body, label, list, quote},
-    report::Level,
-    table::{Converter, Field, also, boolean, custom, elsewhere, ignored, texts_map, unsupported},
+    body::{BlockBody, label, list, quote},
+    report::DiagnosticLevel,
+    table::{
+        Converter, FieldMapping, also, boolean, custom, elsewhere, ignored, texts_map, unsupported,
+    },
     vector::{VectorTopology, block, sinks},
     wiring::{self, DataModel},
-    yaml::{Entry, Node},
+    yaml::{MapEntry, YamlNode},
 };
 
-const INTERVALS: &[Field] = &[
+const INTERVALS: &[FieldMapping] = &[
     elsewhere("scrape_interval_secs"),
     elsewhere("scrape_timeout_secs"),
 ];
 
 /// Adds a scrape of these targets.
-fn series(vector: &mut VectorTopology<'_>, source: &Entry, targets: String, mut body: Body) {
+fn series(
+    vector: &mut VectorTopology<'_>,
+    source: &MapEntry,
+    targets: String,
+    mut body: BlockBody,
+) {
     body.set("targets", targets);
     let receivers = vector.receivers(&source.key, "", DataModel::Series);
     body.set("forward_to", list(&receivers));
@@ -32,8 +39,12 @@ fn series(vector: &mut VectorTopology<'_>, source: &Entry, targets: String, mut 
         .push(block("prometheus.scrape", &source.key, body));
 }
 
-pub(super) fn scrape(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
-    const FIELDS: &[Field] = &[
+pub(super) fn scrape(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    source: &MapEntry,
+) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("endpoints"),
         also(INTERVALS),
         boolean("honor_labels"),
@@ -59,7 +70,7 @@ pub(super) fn scrape(vector: &mut VectorTopology<'_>, converter: &mut Converter,
     for url in source
         .value
         .get("endpoints")
-        .map(Node::elements)
+        .map(YamlNode::elements)
         .unwrap_or_default()
     {
         targets.extend(wiring::target(
@@ -74,21 +85,25 @@ pub(super) fn scrape(vector: &mut VectorTopology<'_>, converter: &mut Converter,
 const NAMES: &str =
     "the metrics have different names in Corten; update the dashboards and alerts that use them";
 
-pub(super) fn host(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn host(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
     own(vector, converter, source, "prometheus.exporter.unix");
 }
 
-pub(super) fn internal(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
+pub(super) fn internal(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    source: &MapEntry,
+) {
     own(vector, converter, source, "prometheus.exporter.self");
 }
 
 fn own(
     vector: &mut VectorTopology<'_>,
     converter: &mut Converter,
-    source: &Entry,
+    source: &MapEntry,
     component: &str,
 ) {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldMapping] = &[
         also(INTERVALS),
         ignored("namespace", NAMES),
         ignored("tags", NAMES),
@@ -112,20 +127,26 @@ fn own(
             "`{}` is ignored: no converted component consumes it",
             source.key
         );
-        converter.report.add(Level::Info, source.line, message);
+        converter
+            .report
+            .add(DiagnosticLevel::Info, source.line, message);
         return;
     }
     converter.report.error(source.line, NAMES);
     vector
         .wiring
         .sources
-        .push(block(component, &source.key, Body::default()));
+        .push(block(component, &source.key, BlockBody::default()));
     let targets = format!("{component}.{}.targets", label(&source.key));
-    series(vector, source, targets, Body::default());
+    series(vector, source, targets, BlockBody::default());
 }
 
-pub(super) fn written(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Entry) {
-    const FIELDS: &[Field] = &[
+pub(super) fn written(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    source: &MapEntry,
+) {
+    const FIELDS: &[FieldMapping] = &[
         elsewhere("address"),
         elsewhere("path"),
         unsupported("auth", "authenticate clients in a proxy"),
@@ -136,7 +157,7 @@ pub(super) fn written(vector: &mut VectorTopology<'_>, converter: &mut Converter
         ),
     ];
     convert_settings(converter, FIELDS, source);
-    let mut http = Body::default();
+    let mut http = BlockBody::default();
     match wiring::address(source.value.text_of("address")) {
         Some((host, port)) => {
             http.set("listen_address", quote(host));
@@ -152,7 +173,7 @@ pub(super) fn written(vector: &mut VectorTopology<'_>, converter: &mut Converter
     if source.value.text_of("path") != "/api/v1/metrics/write" {
         converter.report.error(source.line, message);
     }
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     body.block("http", http);
     let receivers = vector.receivers(&source.key, "", DataModel::Series);
     body.set("forward_to", list(&receivers));

@@ -13,9 +13,11 @@ use protos::otlp::{Message, common::v1::KeyValueList};
 
 use super::{DELTA, attributes_mut, text_attribute};
 use crate::EvalError;
-use crate::context::Context;
+use crate::context::EvalContext;
 use crate::functions::editors::inputs;
-use crate::functions::{Argument, Check, Function, Kind, editor, literal_text, optional, required};
+use crate::functions::{
+    Check, CompiledArgument, OttlFunction, ParameterKind, editor, literal_text, optional, required,
+};
 
 const NAMES: [&str; 6] = ["sum", "mean", "min", "max", "median", "count"];
 
@@ -27,12 +29,12 @@ const CHECK: Check = |arguments, _| match literal_text(arguments, 0) {
     _ => Ok(()),
 };
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     editor(
         "aggregate_on_attributes",
         &[
-            required("aggregation_function", Kind::WrittenText),
-            optional("attributes", Kind::WrittenTexts),
+            required("aggregation_function", ParameterKind::WrittenText),
+            optional("attributes", ParameterKind::WrittenTexts),
         ],
         |arguments, context| {
             let mut metric = context.metric()?;
@@ -43,7 +45,7 @@ pub(super) const TABLE: &[Function] = &[
             }
             let inputs = inputs(arguments, context);
             if inputs.has(1) {
-                let kept = inputs.texts(1)?;
+                let kept = inputs.strings(1)?;
                 for list in attributes_mut(&mut metric) {
                     list.retain(|attribute| kept.iter().any(|key| *key == attribute.key));
                 }
@@ -55,15 +57,15 @@ pub(super) const TABLE: &[Function] = &[
     editor(
         "aggregate_on_attribute_value",
         &[
-            required("aggregation_function", Kind::WrittenText),
-            required("attribute", Kind::WrittenText),
-            required("values", Kind::WrittenTexts),
-            required("new_value", Kind::WrittenText),
+            required("aggregation_function", ParameterKind::WrittenText),
+            required("attribute", ParameterKind::WrittenText),
+            required("values", ParameterKind::WrittenTexts),
+            required("new_value", ParameterKind::WrittenText),
         ],
         |arguments, context| {
             let mut metric = context.metric()?;
             let inputs = inputs(arguments, context);
-            let (key, values) = (inputs.text(1)?, inputs.texts(2)?);
+            let (key, values) = (inputs.text(1)?, inputs.strings(2)?);
             let new = text_attribute(&key, Any::StringValue(inputs.text(3)?.into_owned()));
             let is_old = |attribute: &KeyValue| match attribute.value.as_ref().map(|v| &v.value) {
                 Some(Some(Any::StringValue(text))) => {
@@ -83,8 +85,8 @@ pub(super) const TABLE: &[Function] = &[
 ];
 
 fn aggregate(
-    arguments: &[Argument],
-    context: &mut Context<'_>,
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
     mut metric: Metric,
 ) -> Result<(), EvalError> {
     let function = inputs(arguments, context).text(0)?.into_owned();

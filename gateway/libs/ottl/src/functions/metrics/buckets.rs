@@ -4,24 +4,25 @@ use protos::otlp::metrics::v1::{
     ExponentialHistogramDataPoint, Histogram, HistogramDataPoint, metric::Data,
 };
 
-use crate::context::{Context, Frame};
+use crate::context::{ContextFrame, EvalContext};
 use crate::functions::editors::inputs;
 use crate::functions::{
-    Argument, Function, Kind, editor, literal_text, optional, required, written,
+    CompiledArgument, OttlFunction, ParameterKind, editor, literal_text, optional, required,
+    written,
 };
 use crate::record::EncodedRecord;
 use crate::{EvalError, Value, coerce};
 
-pub(super) const METRIC: &[Function] = &[editor(
+pub(super) const METRIC: &[OttlFunction] = &[editor(
     "convert_exponential_histogram_to_histogram",
     &[
-        required("distribution_fn", Kind::WrittenText),
-        required("explicit_bounds", Kind::WrittenDoubles),
+        required("distribution_fn", ParameterKind::WrittenText),
+        required("explicit_bounds", ParameterKind::WrittenDoubles),
     ],
     convert,
 )
 .checked(|arguments, _| {
-    if matches!(arguments.get(1), Some(Argument::List(bounds)) if bounds.is_empty()) {
+    if matches!(arguments.get(1), Some(CompiledArgument::List(bounds)) if bounds.is_empty()) {
         return Err("explicit bounds cannot be empty: []".to_owned());
     }
     match literal_text(arguments, 0) {
@@ -32,11 +33,11 @@ pub(super) const METRIC: &[Function] = &[editor(
     }
 })];
 
-pub(super) const DATA_POINT: &[Function] = &[editor(
+pub(super) const DATA_POINT: &[OttlFunction] = &[editor(
     "merge_histogram_buckets",
     &[
-        required("target_value", Kind::DoubleLike),
-        optional("method", Kind::WrittenText),
+        required("target_value", ParameterKind::DoubleLike),
+        optional("method", ParameterKind::WrittenText),
     ],
     merge,
 )
@@ -52,7 +53,7 @@ pub(super) const DATA_POINT: &[Function] = &[editor(
 })];
 
 /// Converts an exponential histogram to one with explicit bounds.
-fn convert(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
+fn convert(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
     let mut metric = context.metric()?;
     let Some(Data::ExponentialHistogram(source)) = metric.data else {
         return Ok(());
@@ -149,14 +150,14 @@ fn limit_of(value: &Value<'_>) -> Result<usize, EvalError> {
 const COUNTS: u32 = 6;
 const BOUNDS: u32 = 7;
 
-fn merge(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
+fn merge(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
     if context.kind != Some(protos::MetricKind::Histogram) {
         return Ok(());
     }
     let inputs = inputs(arguments, context);
     let target = inputs.any(0)?;
     let limits = &*inputs.text_or(1, "")? == "limit_buckets";
-    let point = context.frame(Frame::Part);
+    let point = context.frame(ContextFrame::Part);
     let read = |number| -> Vec<u64> {
         let (numbers, _) = point.bytes(number).as_chunks::<8>();
         numbers
@@ -197,7 +198,7 @@ fn merge(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalEr
         counts[at] += count;
     }
     let bounds = bounds.into_iter().map(f64::to_bits).collect::<Vec<u64>>();
-    let point = context.frame_mut(Frame::Part);
+    let point = context.frame_mut(ContextFrame::Part);
     set_packed(point, COUNTS, &counts);
     set_packed(point, BOUNDS, &bounds);
     Ok(())

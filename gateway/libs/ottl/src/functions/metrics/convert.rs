@@ -9,17 +9,19 @@ use protos::otlp::metrics::v1::{
 
 use super::{CHECK_TEMPORALITY, add, temporality, text_attribute};
 use crate::EvalError;
-use crate::context::Context;
+use crate::context::EvalContext;
 use crate::functions::editors::inputs;
-use crate::functions::{Argument, Function, Kind, Parameter, editor, optional, required};
+use crate::functions::{
+    CompiledArgument, FunctionParameter, OttlFunction, ParameterKind, editor, optional, required,
+};
 
-const TO_SUM: [Parameter; 2] = [
-    required("string_agg_temp", Kind::WrittenText),
-    required("monotonic", Kind::WrittenBool),
+const TO_SUM: [FunctionParameter; 2] = [
+    required("string_agg_temp", ParameterKind::WrittenText),
+    required("monotonic", ParameterKind::WrittenBool),
 ];
-const SUFFIX: Parameter = optional("suffix", Kind::WrittenText);
+const SUFFIX: FunctionParameter = optional("suffix", ParameterKind::WrittenText);
 
-pub(super) const METRIC: &[Function] = &[
+pub(super) const METRIC: &[OttlFunction] = &[
     editor("convert_gauge_to_sum", &TO_SUM, |arguments, context| {
         let mut metric = context.metric()?;
         let Some(Data::Gauge(gauge)) = metric.data else {
@@ -42,15 +44,18 @@ pub(super) const METRIC: &[Function] = &[
     }),
     editor(
         "convert_summary_quantile_val_to_gauge",
-        &[optional("attribute_key", Kind::WrittenText), SUFFIX],
+        &[
+            optional("attribute_key", ParameterKind::WrittenText),
+            SUFFIX,
+        ],
         quantiles_to_gauge,
     ),
     editor(
         "copy_metric",
         &[
-            optional("name", Kind::Text),
-            optional("description", Kind::Text),
-            optional("unit", Kind::Text),
+            optional("name", ParameterKind::Text),
+            optional("description", ParameterKind::Text),
+            optional("unit", ParameterKind::Text),
         ],
         |arguments, context| {
             let mut metric = context.metric()?;
@@ -67,14 +72,14 @@ pub(super) const METRIC: &[Function] = &[
     editor(
         "scale_metric",
         &[
-            required("multiplier", Kind::WrittenDouble),
-            optional("unit", Kind::Text),
+            required("multiplier", ParameterKind::WrittenDouble),
+            optional("unit", ParameterKind::Text),
         ],
         scale,
     ),
 ];
 
-pub(super) const DATA_POINT: &[Function] = &[
+pub(super) const DATA_POINT: &[OttlFunction] = &[
     editor(
         "convert_summary_sum_val_to_sum",
         &[TO_SUM[0], TO_SUM[1], SUFFIX],
@@ -98,8 +103,8 @@ pub(super) const DATA_POINT: &[Function] = &[
 ];
 
 fn sum_of(
-    arguments: &[Argument],
-    context: &Context<'_>,
+    arguments: &[CompiledArgument],
+    context: &EvalContext<'_>,
     data_points: Vec<NumberDataPoint>,
 ) -> Result<Sum, EvalError> {
     let inputs = inputs(arguments, context);
@@ -122,8 +127,8 @@ pub(super) fn sibling(metric: &Metric, suffix: &str, data: Data) -> Metric {
 }
 
 fn summary_to_sum(
-    arguments: &[Argument],
-    context: &mut Context<'_>,
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
     suffix: &'static str,
     value: impl Fn(&SummaryDataPoint) -> Number,
 ) -> Result<(), EvalError> {
@@ -143,7 +148,10 @@ fn summary_to_sum(
     add(context, &sibling(&metric, &suffix, Data::Sum(sum)))
 }
 
-fn quantiles_to_gauge(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
+fn quantiles_to_gauge(
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
+) -> Result<(), EvalError> {
     let metric = context.metric()?;
     let Some(Data::Summary(summary)) = &metric.data else {
         return Ok(());
@@ -172,7 +180,7 @@ fn quantiles_to_gauge(arguments: &[Argument], context: &mut Context<'_>) -> Resu
     )
 }
 
-fn scale(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
+fn scale(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
     let mut metric = context.metric()?;
     let inputs = inputs(arguments, context);
     let factor = inputs.double_like(0)?.unwrap_or(1.0);

@@ -7,16 +7,18 @@ use protos::otlp::metrics::v1::{NumberDataPoint, Sum, metric::Data};
 use super::convert::sibling;
 use super::{CUMULATIVE, add, kind_name};
 use crate::EvalError;
-use crate::context::Context;
+use crate::context::EvalContext;
 use crate::functions::editors::inputs;
-use crate::functions::{Argument, Function, Kind, Parameter, editor, optional, required};
+use crate::functions::{
+    CompiledArgument, FunctionParameter, OttlFunction, ParameterKind, editor, optional, required,
+};
 
-const PARAMETERS: &[Parameter] = &[
-    required("monotonic", Kind::WrittenBool),
-    optional("suffix", Kind::WrittenText),
+const PARAMETERS: &[FunctionParameter] = &[
+    required("monotonic", ParameterKind::WrittenBool),
+    optional("suffix", ParameterKind::WrittenText),
 ];
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     editor("extract_sum_metric", PARAMETERS, |arguments, context| {
         extract(arguments, context, "extract_sum_metric", "_sum")
     }),
@@ -34,8 +36,8 @@ struct PointFields<'m> {
 }
 
 fn extract(
-    arguments: &[Argument],
-    context: &mut Context<'_>,
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
     name: &str,
     suffix: &'static str,
 ) -> Result<(), EvalError> {

@@ -8,16 +8,18 @@ use protos::otlp::metrics::v1::{
 
 use super::add;
 use super::convert::sibling;
-use crate::context::Context;
+use crate::context::EvalContext;
 use crate::functions::editors::inputs;
-use crate::functions::{Argument, Function, Kind, editor, optional, required, written};
+use crate::functions::{
+    CompiledArgument, OttlFunction, ParameterKind, editor, optional, required, written,
+};
 use crate::{EvalError, Value, coerce};
 
-pub(super) const TABLE: &[Function] = &[editor(
+pub(super) const TABLE: &[OttlFunction] = &[editor(
     "extract_percentile_metric",
     &[
-        required("percentile", Kind::WrittenDouble),
-        optional("suffix", Kind::WrittenText),
+        required("percentile", ParameterKind::WrittenDouble),
+        optional("suffix", ParameterKind::WrittenText),
     ],
     extract,
 )
@@ -29,7 +31,7 @@ pub(super) const TABLE: &[Function] = &[editor(
     }
 })];
 
-fn extract(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
+fn extract(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
     let metric = context.metric()?;
     let inputs = inputs(arguments, context);
     let percentile = inputs.double_like(0)?.unwrap_or_default();

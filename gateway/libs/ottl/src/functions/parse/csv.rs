@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use crate::functions::{Argument, Check, Inputs, literal_text};
-use crate::value::Map;
+use crate::functions::{Check, CompiledArgument, FunctionInputs, literal_text};
+use crate::value::OrderedMap;
 use crate::{EvalError, Value};
 
 pub(super) const CHECK: Check = |arguments, _| {
@@ -22,7 +22,7 @@ pub(super) const CHECK: Check = |arguments, _| {
     if let Some(header) = header {
         let names = header.split(delimiter.unwrap_or(DELIMITER));
         let names: Vec<String> = names.map(str::to_owned).collect();
-        arguments[1] = Argument::ready(names);
+        arguments[1] = CompiledArgument::ready(names);
     }
     Ok(())
 };
@@ -30,7 +30,7 @@ pub(super) const CHECK: Check = |arguments, _| {
 const DELIMITER: &str = ",";
 
 /// The column names.
-fn names<'v>(inputs: Inputs<'v>, delimiter: &str) -> Result<Vec<Cow<'v, str>>, EvalError> {
+fn names<'v>(inputs: FunctionInputs<'v>, delimiter: &str) -> Result<Vec<Cow<'v, str>>, EvalError> {
     if let Ok(names) = inputs.ready::<Vec<String>>(1) {
         return Ok(names.iter().map(Cow::from).collect());
     }
@@ -47,7 +47,7 @@ fn names<'v>(inputs: Inputs<'v>, delimiter: &str) -> Result<Vec<Cow<'v, str>>, E
     Ok(names.map(|name| name.to_owned().into()).collect())
 }
 
-pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let text = inputs.text(0)?;
     let delimiter = inputs.text_or(2, DELIMITER)?;
     let names = names(inputs, &delimiter)?;
@@ -66,7 +66,7 @@ pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
             fields.len()
         )));
     }
-    Ok(Map::from_iter(names.into_iter().zip(fields)).into())
+    Ok(OrderedMap::from_iter(names.into_iter().zip(fields)).into())
 }
 
 /// Splits a CSV record into fields. With `is_lazy`, misplaced quotes are ordinary characters.

@@ -1,7 +1,7 @@
 //! `ParseSeverity`, which maps strings and numbers to severity levels.
 
-use crate::functions::{Check, Inputs, written};
-use crate::value::Map;
+use crate::functions::{Check, FunctionInputs, written};
+use crate::value::OrderedMap;
 use crate::{EvalError, Value};
 
 /// Named ranges of HTTP status codes.
@@ -12,7 +12,7 @@ pub(super) const CHECK: Check = |arguments, _| match written(arguments, 1) {
     _ => Err("severity mapping must be a literal PMap".to_owned()),
 };
 
-fn check(Map(mapping): &Map<'_>) -> Result<(), String> {
+fn check(OrderedMap(mapping): &OrderedMap<'_>) -> Result<(), String> {
     for (level, criteria) in mapping {
         let Value::List(criteria) = criteria else {
             return Err(format!("the criteria of {level} must be a list"));
@@ -55,7 +55,7 @@ fn range(range: &Value<'_>) -> Option<(i64, i64)> {
     }
 }
 
-pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let value = inputs.any(0)?;
     if !matches!(value, Value::Text(_) | Value::Int(_)) {
         let kind = value.type_name();
@@ -63,7 +63,7 @@ pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
             "could not map log level: unsupported value type: {kind}"
         )));
     }
-    let Some(Value::Map(Map(mapping))) = inputs.written(1) else {
+    let Some(Value::Map(OrderedMap(mapping))) = inputs.written(1) else {
         return Err(EvalError::new("severity mapping must be a literal PMap"));
     };
     let fits = |criterion: &Value<'_>| {

@@ -1,10 +1,10 @@
 //! The `URL` converter, which splits a URL into semantic convention attributes.
 
-use crate::functions::Inputs;
-use crate::value::Map;
+use crate::functions::FunctionInputs;
+use crate::value::OrderedMap;
 use crate::{EvalError, Value};
 
-pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let text = inputs.text(0)?;
     if text.is_empty() {
         return Err(EvalError::new("url cannot be empty"));
@@ -51,7 +51,7 @@ pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let domain = domain.trim_start_matches('[').trim_end_matches(']');
     let decoded = |text: &str| unescape(text).ok_or_else(|| wrong("invalid URL escape"));
     let path = decoded(path)?;
-    let mut parts = Map::default();
+    let mut parts = OrderedMap::default();
     let mut set = |name: &'static str, value: String| parts.set(name, value.into());
     set("url.original", text.clone().into_owned());
     set("url.domain", decoded(domain)?);

@@ -3,8 +3,8 @@
 //! Names match those of ua-parser, which the Collector uses. Only common browsers, crawlers, apps
 //! and libraries are recognized; any other client is `Other`.
 
-use crate::functions::Inputs;
-use crate::value::Map;
+use crate::functions::FunctionInputs;
+use crate::value::OrderedMap;
 use crate::{EvalError, Value};
 
 const UNKNOWN: &str = "Other";
@@ -137,11 +137,11 @@ const WINDOWS: &[(&str, &str)] = &[
     ("5.1", "XP"),
 ];
 
-pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let agent = inputs.text(0)?;
     let (name, version) = client_of(&agent);
     let (system, system_version) = system_of(&agent);
-    let mut parts = Map::default();
+    let mut parts = OrderedMap::default();
     parts.set("user_agent.name", name.to_owned().into());
     parts.set("user_agent.version", version.into());
     parts.set("os.name", system.into());

@@ -1,7 +1,7 @@
 //! ArcSight's Common Event Format: `CEF:0|vendor|product|version|class|name|severity|key=value key=value`.
 
 use crate::Value;
-use crate::value::{Map, MapBuilder};
+use crate::value::{MapBuilder, OrderedMap};
 
 /// The header fields after the version.
 const FIELDS: [&str; 6] = [
@@ -20,7 +20,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
     let (_, message) = text
         .split_once("CEF:")
         .ok_or("invalid CEF message: 'CEF:' not found")?;
-    let mut result = Map::default();
+    let mut result = OrderedMap::default();
     let (version, mut rest) = field(message);
     if version.is_empty() {
         return Err("invalid CEF message: missing version".to_owned());
@@ -62,7 +62,7 @@ fn field(text: &str) -> (String, Option<&str>) {
 
 /// Parses the extension pairs. Values may contain spaces, so a value ends where the next key
 /// begins.
-fn extensions(text: &str) -> Map<'static> {
+fn extensions(text: &str) -> OrderedMap<'static> {
     let is_key = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     let key_at = |at: usize| {
         let length = text[at..].bytes().take_while(|byte| is_key(*byte)).count();

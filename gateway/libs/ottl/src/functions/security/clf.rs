@@ -1,7 +1,7 @@
 //! The Common Log Format, and the Combined Log Format, which adds the referrer and user agent.
 
 use crate::Value;
-use crate::value::Map;
+use crate::value::OrderedMap;
 
 pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, String> {
     if text.is_empty() {
@@ -10,7 +10,7 @@ pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, Str
     let format = if is_combined { "combined" } else { "clf" };
     let wrong = || format!("invalid CLF message: does not match expected {format:?} format");
     let mut rest = text.trim();
-    let mut result = Map::default();
+    let mut result = OrderedMap::default();
     for name in ["clf.remote_host", "clf.rfc931", "clf.auth_user"] {
         let value = word(&mut rest).ok_or_else(wrong)?;
         result.set(name, value.to_owned().into());

@@ -1,7 +1,7 @@
 //! The W3C Extended Log Format: directives, followed by lines with the fields that they declare.
 
 use crate::Value;
-use crate::value::Map;
+use crate::value::OrderedMap;
 
 /// Directives that are extracted, and their keys.
 const DIRECTIVES: [(&str, &str); 6] = [
@@ -17,7 +17,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
     if text.is_empty() {
         return Err("cannot parse empty ELF message".to_owned());
     }
-    let mut result = Map::default();
+    let mut result = OrderedMap::default();
     let mut entries: Vec<Value<'static>> = Vec::new();
     let mut fields: Vec<String> = Vec::new();
     let lines = text.split(['\n', '\r']).map(str::trim);
@@ -45,7 +45,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
         })?;
         // Missing trailing values become `-`.
         let values = values.into_iter().chain(std::iter::repeat("-".to_owned()));
-        entries.push(Map::from_iter(fields.iter().cloned().zip(values)).into());
+        entries.push(OrderedMap::from_iter(fields.iter().cloned().zip(values)).into());
     }
     if result.get("elf.version").is_none() {
         return Err("invalid ELF: missing #Version directive".to_owned());

@@ -1,7 +1,7 @@
 //! IBM's Log Event Extended Format: `LEEF:2.0|vendor|product|version|event|delimiter|key=value`.
 
 use crate::Value;
-use crate::value::Map;
+use crate::value::OrderedMap;
 
 /// The header fields after the version.
 const FIELDS: [&str; 4] = [
@@ -26,7 +26,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
             "unsupported LEEF version: {version} (supported: 1.0, 2.0)"
         ));
     }
-    let mut result = Map::default();
+    let mut result = OrderedMap::default();
     result.set("leef.version", version.to_owned().into());
     for (index, name) in FIELDS.iter().enumerate() {
         let (value, behind) = match rest.split_once('|') {
@@ -56,7 +56,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
         .filter_map(|pair| pair.split_once('='));
     let pairs = pairs.filter(|(key, _)| !key.is_empty());
     let attributes = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    result.set("leef.attributes", Map::from_iter(attributes).into());
+    result.set("leef.attributes", OrderedMap::from_iter(attributes).into());
     Ok(result.into())
 }
 

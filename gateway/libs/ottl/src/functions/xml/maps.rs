@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::document::{NodeKind, ROOT, XmlDocument};
 use crate::Value;
-use crate::value::{Map, MapBuilder};
+use crate::value::{MapBuilder, OrderedMap};
 
 /// Converts each element to a map of its tag, content, attributes and children.
 pub(super) fn whole(text: &str) -> Result<Value<'static>, String> {
@@ -23,7 +23,7 @@ fn local(name: &str) -> &str {
 }
 
 fn element(document: &XmlDocument, node: usize) -> Value<'static> {
-    let mut map = Map::default();
+    let mut map = OrderedMap::default();
     let name = document.name(node).unwrap_or_default();
     map.set("tag", local(name).to_owned().into());
     let mut content = String::new();
@@ -40,7 +40,7 @@ fn element(document: &XmlDocument, node: usize) -> Value<'static> {
     }
     let attributes = document.attributes(node).iter();
     let attributes = attributes.map(|(name, value)| (local(name).to_owned(), value.clone()));
-    let attributes = Map::from_iter(attributes);
+    let attributes = OrderedMap::from_iter(attributes);
     if !attributes.0.is_empty() {
         map.set("attributes", attributes.into());
     }
@@ -55,7 +55,7 @@ pub(super) fn simplified(document: &XmlDocument) -> Result<Value<'static>, Strin
     Ok(fields(document, ROOT).into())
 }
 
-fn fields(document: &XmlDocument, node: usize) -> Map<'static> {
+fn fields(document: &XmlDocument, node: usize) -> OrderedMap<'static> {
     let elements = document.node(node).children.iter();
     let elements: Vec<(&str, usize)> = elements
         .filter_map(|child| Some((document.name(*child)?, *child)))

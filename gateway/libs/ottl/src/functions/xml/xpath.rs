@@ -84,7 +84,7 @@ impl XPath {
     pub(super) fn new(path: &str) -> Result<Self, String> {
         let mut reader = XPathParser { path, rest: path };
         let mut routes = vec![reader.route()?];
-        while reader.take("|") {
+        while reader.consume("|") {
             routes.push(reader.route()?);
         }
         if reader.rest.trim().is_empty() {
@@ -238,7 +238,7 @@ impl<'p> XPathParser<'p> {
         format!("invalid xpath {:?} at character {at}", self.path)
     }
 
-    fn take(&mut self, sign: &str) -> bool {
+    fn consume(&mut self, sign: &str) -> bool {
         self.rest = self.rest.trim_start();
         match self.rest.strip_prefix(sign) {
             Some(rest) => {
@@ -250,7 +250,7 @@ impl<'p> XPathParser<'p> {
     }
 
     fn expect(&mut self, sign: &str) -> Result<(), String> {
-        if self.take(sign) {
+        if self.consume(sign) {
             Ok(())
         } else {
             Err(self.error())
@@ -267,8 +267,8 @@ impl<'p> XPathParser<'p> {
     }
 
     fn route(&mut self) -> Result<LocationPath, String> {
-        let mut is_deep = self.take("//");
-        let is_absolute = is_deep || self.take("/");
+        let mut is_deep = self.consume("//");
+        let is_absolute = is_deep || self.consume("/");
         let mut steps = Vec::new();
         let ends = |rest: &str| rest.trim_start().is_empty() || rest.trim_start().starts_with('|');
         if is_absolute && !is_deep && ends(self.rest) {
@@ -276,16 +276,16 @@ impl<'p> XPathParser<'p> {
         }
         loop {
             steps.push(self.step(is_deep)?);
-            is_deep = self.take("//");
-            if !is_deep && !self.take("/") {
+            is_deep = self.consume("//");
+            if !is_deep && !self.consume("/") {
                 return Ok(LocationPath { is_absolute, steps });
             }
         }
     }
 
     fn step(&mut self, is_deep: bool) -> Result<LocationStep, String> {
-        let test = if self.take("@") {
-            if self.take("*") {
+        let test = if self.consume("@") {
+            if self.consume("*") {
                 NodeTest::AnyAttribute
             } else {
                 match self.name() {
@@ -293,11 +293,11 @@ impl<'p> XPathParser<'p> {
                     name => NodeTest::Attribute(name.to_owned()),
                 }
             }
-        } else if self.take("*") {
+        } else if self.consume("*") {
             NodeTest::AnyElement
-        } else if self.take("..") {
+        } else if self.consume("..") {
             NodeTest::Parent
-        } else if self.take(".") {
+        } else if self.consume(".") {
             NodeTest::Own
         } else {
             match self.name() {
@@ -318,7 +318,7 @@ impl<'p> XPathParser<'p> {
             }
         };
         let mut predicates = Vec::new();
-        while self.take("[") {
+        while self.consume("[") {
             predicates.push(self.any()?);
             self.expect("]")?;
         }
@@ -365,10 +365,10 @@ impl<'p> XPathParser<'p> {
 
     fn predicate(&mut self) -> Result<XPathPredicate, String> {
         self.rest = self.rest.trim_start();
-        if self.take("last()") {
+        if self.consume("last()") {
             return Ok(XPathPredicate::Last);
         }
-        if self.take("position()") {
+        if self.consume("position()") {
             self.expect("=")?;
         }
         let digits = self.rest.bytes().take_while(u8::is_ascii_digit).count();
@@ -377,13 +377,13 @@ impl<'p> XPathParser<'p> {
             self.rest = &self.rest[digits..];
             return Ok(XPathPredicate::Position(position));
         }
-        if self.take("not(") {
+        if self.consume("not(") {
             let inner = self.any()?;
             self.expect(")")?;
             return Ok(XPathPredicate::Not(Box::new(inner)));
         }
-        let is_contains = self.take("contains(");
-        if is_contains || self.take("starts-with(") {
+        let is_contains = self.consume("contains(");
+        if is_contains || self.consume("starts-with(") {
             let route = self.route()?;
             self.expect(",")?;
             let text = self.literal()?;
@@ -394,16 +394,16 @@ impl<'p> XPathParser<'p> {
                 XPathPredicate::StartsWith(route, text)
             });
         }
-        if self.take("(") {
+        if self.consume("(") {
             let inner = self.any()?;
             self.expect(")")?;
             return Ok(inner);
         }
         let route = self.route()?;
-        if self.take("!=") {
+        if self.consume("!=") {
             return Ok(XPathPredicate::Compare(route, false, self.literal()?));
         }
-        if self.take("=") {
+        if self.consume("=") {
             Ok(XPathPredicate::Compare(route, true, self.literal()?))
         } else {
             Ok(XPathPredicate::Exists(route))
@@ -413,7 +413,7 @@ impl<'p> XPathParser<'p> {
     /// Parses a quoted string or a number.
     fn literal(&mut self) -> Result<String, String> {
         for quote in ["'", "\""] {
-            if self.take(quote) {
+            if self.consume(quote) {
                 let (text, rest) = self.rest.split_once(quote).ok_or_else(|| self.error())?;
                 self.rest = rest;
                 return Ok(text.to_owned());

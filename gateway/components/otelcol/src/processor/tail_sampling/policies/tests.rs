@@ -11,7 +11,7 @@ use protos::otlp::{
 use super::{
     super::{
         Arguments,
-        traces::{RecoveredDecisions, Trace, Traces},
+        traces::{PendingTrace, RecoveredDecisions, TraceTable},
     },
     *,
 };
@@ -72,10 +72,10 @@ fn summary(
     arguments: &Arguments,
     resource: &[(&str, Value)],
     spans: Vec<Span>,
-) -> (Policies, TraceSummary) {
+) -> (SamplingPolicies, TraceSummary) {
     let (conditions, policies) = arguments.policies().unwrap();
     let now = Instant::now();
-    let mut traces = Traces::new(
+    let mut traces = TraceTable::new(
         arguments.rules(conditions),
         RecoveredDecisions::default(),
         now,
@@ -100,19 +100,22 @@ fn summary(
             .is_none()
     );
     let mut due = traces.due(now + Duration::from_secs(60));
-    let (id, Trace { summary, .. }) = due.pop().unwrap();
+    let (id, PendingTrace { summary, .. }) = due.pop().unwrap();
     assert_eq!((id, due.len()), (ID, 0));
     (policies, summary)
 }
 
-fn verdict(blocks: &str, resource: &[(&str, Value)], spans: Vec<Span>) -> Verdict {
+fn verdict(blocks: &str, resource: &[(&str, Value)], spans: Vec<Span>) -> SamplingVerdict {
     let (mut policies, summary) = summary(&arguments(blocks), resource, spans);
     policies.decide(&ID, &summary, Instant::now())
 }
 
 fn is_sampled(policy: &str, resource: &[(&str, Value)], spans: Vec<Span>) -> bool {
     let blocks = format!("policy {{\n name = \"it\"\n {policy}\n}}");
-    matches!(verdict(&blocks, resource, spans), Verdict::Sampled(_))
+    matches!(
+        verdict(&blocks, resource, spans),
+        SamplingVerdict::Sampled(_)
+    )
 }
 
 #[test]
@@ -267,7 +270,7 @@ fn status_trace_state_flags_and_span_count_match() {
 #[test]
 fn probabilistic_sampling_is_deterministic() {
     let sampled = |salt: &str, percentage: f64| -> Vec<u32> {
-        let mut policy = Policy::probabilistic(salt, percentage);
+        let mut policy = SamplingPolicy::probabilistic(salt, percentage);
         let now = Instant::now();
         let mut samples = |number: &u32| {
             let mut id = ID;
@@ -307,8 +310,12 @@ async fn rate_limits_are_enforced_and_refill() {
         let (mut policies, summary) = summary(&arguments(&blocks), &[], vec![span(ID); spans]);
         let mut sampled = || {
             let now = Instant::now();
-            let decide =
-                |_: &u32| matches!(policies.decide(&ID, &summary, now), Verdict::Sampled(_));
+            let decide = |_: &u32| {
+                matches!(
+                    policies.decide(&ID, &summary, now),
+                    SamplingVerdict::Sampled(_)
+                )
+            };
             (0..100).filter(decide).count()
         };
         assert_eq!((sampled(), sampled()), (in_burst, 0), "{policy}");
@@ -350,7 +357,7 @@ fn policies_are_combined() {
         "policy {{\n name = \"all\"\n type = \"always_sample\"\n}}\n policy {{\n name = \"d\"\n type = \"drop\"\n \
          drop {{\n drop_sub_policy {{\n name = \"h\"\n {HEALTH}\n}}\n}}\n}}"
     );
-    use Verdict::{Dropped, NotSampled, Sampled};
+    use SamplingVerdict::{Dropped, NotSampled, Sampled};
     for (policies, error, health, expected) in [
         (&and, true, true, Sampled(0)),
         (&and, true, false, NotSampled),
@@ -380,7 +387,12 @@ async fn composite_allocates_rate_in_policy_order() {
     let (_, other) = summary(&arguments, &[], spans(false, false));
     let mut sampled = |summary: &TraceSummary| {
         let now = Instant::now();
-        let decide = |_: &u32| matches!(policies.decide(&ID, summary, now), Verdict::Sampled(_));
+        let decide = |_: &u32| {
+            matches!(
+                policies.decide(&ID, summary, now),
+                SamplingVerdict::Sampled(_)
+            )
+        };
         (0..100).filter(decide).count()
     };
     // Errors get 60%. The other policy gets an equal share, which is half.
@@ -427,7 +439,10 @@ fn ottl_condition_matches_span_or_event() {
 
 #[test]
 fn first_match_skips_later_rate_limits() {
-    for (first_match, expected) in [(true, Verdict::Sampled(1)), (false, Verdict::NotSampled)] {
+    for (first_match, expected) in [
+        (true, SamplingVerdict::Sampled(1)),
+        (false, SamplingVerdict::NotSampled),
+    ] {
         let blocks = format!(
             "sample_on_first_match = {first_match}\n policy {{\n name = \"e\"\n {ERROR}\n}}\n policy {{\n \
              name = \"r\"\n type = \"rate_limiting\"\n rate_limiting {{\n spans_per_second = 1\n burst_capacity = 1\n}}\n}}"
@@ -436,7 +451,10 @@ fn first_match_skips_later_rate_limits() {
         let (mut policies, error) = summary(&arguments, &[], spans(true, false));
         let (_, other) = summary(&arguments, &[], spans(false, false));
         let now = Instant::now();
-        assert_eq!(policies.decide(&ID, &error, now), Verdict::Sampled(0));
+        assert_eq!(
+            policies.decide(&ID, &error, now),
+            SamplingVerdict::Sampled(0)
+        );
         assert_eq!(policies.decide(&ID, &other, now), expected, "{first_match}");
         let asked: u64 = policies.take_answers().iter().flatten().sum();
         assert_eq!(asked, if first_match { 3 } else { 4 });

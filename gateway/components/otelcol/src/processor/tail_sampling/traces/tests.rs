@@ -39,8 +39,8 @@ fn request(traces: &[i64]) -> Vec<u8> {
     .encode_to_vec()
 }
 
-const RULES: Rules = Rules {
-    conditions: Conditions::new(),
+const RULES: DecisionSettings = DecisionSettings {
+    conditions: PolicyConditions::new(),
     wait: Duration::from_secs(30),
     wait_after_root: None,
     bytes_max: None,
@@ -50,20 +50,20 @@ const RULES: Rules = Rules {
 
 /// A tracker with a fake clock and the last record's position.
 struct Fixture {
-    traces: Traces,
+    traces: TraceTable,
     now: Instant,
     last: u64,
 }
 
 impl Fixture {
-    fn new(rules: Rules) -> Self {
+    fn new(rules: DecisionSettings) -> Self {
         Self::after(rules, RecoveredDecisions::default())
     }
 
-    fn after(rules: Rules, recovered: RecoveredDecisions) -> Self {
+    fn after(rules: DecisionSettings, recovered: RecoveredDecisions) -> Self {
         let now = Instant::now();
         Self {
-            traces: Traces::new(rules, recovered, now),
+            traces: TraceTable::new(rules, recovered, now),
             now,
             last: 0,
         }
@@ -80,7 +80,7 @@ impl Fixture {
     }
 
     /// Advances the clock and returns the due traces by number.
-    fn due(&mut self, seconds: u64) -> Vec<(u64, Trace)> {
+    fn due(&mut self, seconds: u64) -> Vec<(u64, PendingTrace)> {
         self.now += Duration::from_secs(seconds);
         let due = self.traces.due(self.now).into_iter();
         let number = |id: TraceId| u64::from_be_bytes(id[8..].try_into().unwrap());
@@ -99,7 +99,7 @@ impl Fixture {
     /// Completes traces and returns the records that can be acknowledged.
     fn end(
         &mut self,
-        traces: Vec<(u64, Trace)>,
+        traces: Vec<(u64, PendingTrace)>,
         end: SpanOutcome,
     ) -> Vec<(u64, Vec<(SpanOutcome, u64)>)> {
         let mut settled = Vec::new();
@@ -107,8 +107,11 @@ impl Fixture {
             for (record, spans) in trace.pieces {
                 settled.extend(self.traces.end(record, spans, end));
             }
-            self.traces
-                .remember(id(number), end == SpanOutcome::Forwarded, Reason::Unknown);
+            self.traces.remember(
+                id(number),
+                end == SpanOutcome::Forwarded,
+                DecisionReason::Unknown,
+            );
         }
         settled
             .into_iter()
@@ -160,7 +163,7 @@ fn record_is_acknowledged_when_all_its_traces_are_decided() {
 
 #[test]
 fn root_span_can_shorten_the_wait() {
-    let rules = Rules {
+    let rules = DecisionSettings {
         wait_after_root: Some(Duration::from_secs(5)),
         ..RULES
     };
@@ -241,7 +244,7 @@ fn spans_forwarded_before_restart_are_not_repeated() {
 
 #[test]
 fn oversized_trace_is_decided_immediately() {
-    let rules = Rules {
+    let rules = DecisionSettings {
         bytes_max: Some(200),
         ..RULES
     };

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
-use engine::relabel::{Pattern, search};
+use engine::relabel::{RelabelPattern, search};
 use serde_json::Value as Json;
 use url::Url;
 
@@ -98,8 +98,8 @@ pub(super) fn group_by(labels: &[String]) -> Result<(), String> {
 
 /// Validates a Prometheus duration.
 pub(super) fn duration(name: &str, text: &str) -> Result<(), String> {
-    static DURATION: LazyLock<Option<Pattern>> = LazyLock::new(|| {
-        Pattern::new(r"0|(\d+y)?(\d+w)?(\d+d)?(\d+h)?(\d+m)?(\d+s)?(\d+ms)?").ok()
+    static DURATION: LazyLock<Option<RelabelPattern>> = LazyLock::new(|| {
+        RelabelPattern::new(r"0|(\d+y)?(\d+w)?(\d+d)?(\d+h)?(\d+m)?(\d+s)?(\d+ms)?").ok()
     });
     if !DURATION.as_ref().is_some_and(|form| form.is_match(text)) {
         return Err(format!(

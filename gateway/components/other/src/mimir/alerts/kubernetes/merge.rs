@@ -7,7 +7,7 @@ use std::{
 
 use common::kubernetes::{
     labels::{name, namespace},
-    references::{Known, Reader, Reference},
+    references::{Known, ObjectReference, ReferenceResolver},
     watch::Objects,
 };
 use engine::graph::ComponentError;
@@ -60,7 +60,7 @@ impl Resource for AlertmanagerConfig {
 
 /// Which alerts a resource matches.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Strategy {
+pub(super) enum MatcherStrategy {
     /// Those of its namespace.
     OnNamespace,
     /// Alerts from its namespace, except that resources in this namespace match all alerts.
@@ -71,17 +71,17 @@ pub(super) enum Strategy {
 
 /// The result of a merge.
 #[derive(Debug)]
-pub(super) struct Merged {
+pub(super) struct MergedConfig {
     pub(super) config: Json,
     /// Number of merged resources.
     pub(super) count: usize,
     /// Errors of the skipped resources, by name.
     pub(super) problems: BTreeMap<String, String>,
     /// The references read during the merge.
-    pub(super) read: Vec<(Reference, Known)>,
+    pub(super) read: Vec<(ObjectReference, Known)>,
 }
 
-impl Merged {
+impl MergedConfig {
     /// Whether something that a resource refers to is still being read.
     pub(super) fn is_early(&self) -> bool {
         self.read.iter().any(|(_, known)| known.is_none())
@@ -91,22 +91,22 @@ impl Merged {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[derive(Default)]
-struct Spec {
-    route: Option<Route>,
+struct AlertmanagerConfigSpec {
+    route: Option<AlertRoute>,
     receivers: Vec<Map<String, Json>>,
     inhibit_rules: Vec<InhibitRule>,
-    mute_time_intervals: Vec<Interval>,
+    mute_time_intervals: Vec<TimeInterval>,
 }
 
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all(deserialize = "camelCase"), default)]
-struct Route {
+struct AlertRoute {
     #[serde(skip_serializing_if = "String::is_empty")]
     receiver: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     group_by: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    matchers: Vec<Matcher>,
+    matchers: Vec<AlertMatcher>,
     r#continue: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     routes: Vec<Self>,
@@ -126,16 +126,16 @@ struct Route {
 #[serde(default)]
 struct InhibitRule {
     #[serde(rename(deserialize = "targetMatch", serialize = "target_matchers"))]
-    target: Vec<Matcher>,
+    target: Vec<AlertMatcher>,
     #[serde(rename(deserialize = "sourceMatch", serialize = "source_matchers"))]
-    source: Vec<Matcher>,
+    source: Vec<AlertMatcher>,
     equal: Vec<String>,
 }
 
 /// A label matcher.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
-struct Matcher {
+struct AlertMatcher {
     name: String,
     value: String,
     match_type: String,
@@ -143,7 +143,7 @@ struct Matcher {
     regex: bool,
 }
 
-impl Serialize for Matcher {
+impl Serialize for AlertMatcher {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let operator = match (self.match_type.as_str(), self.regex) {
             ("", true) => "=~",
@@ -159,20 +159,20 @@ impl Serialize for Matcher {
 /// A named time interval.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all(deserialize = "camelCase"), default)]
-struct Interval {
+struct TimeInterval {
     name: String,
-    time_intervals: Vec<Times>,
+    time_intervals: Vec<TimePeriod>,
 }
 
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all(deserialize = "camelCase"), default)]
-struct Times {
+struct TimePeriod {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     times: Vec<TimeRange>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     weekdays: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    days_of_month: Vec<Days>,
+    days_of_month: Vec<DayRange>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     months: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -188,12 +188,12 @@ struct TimeRange {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Days {
+struct DayRange {
     start: i32,
     end: i32,
 }
 
-impl Serialize for Days {
+impl Serialize for DayRange {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(&format_args!("{}:{}", self.start, self.end))
     }
@@ -201,7 +201,7 @@ impl Serialize for Days {
 
 /// What a resource adds.
 #[derive(Default)]
-struct Part {
+struct ConfigFragment {
     routes: Vec<Json>,
     receivers: Vec<Json>,
     inhibit_rules: Vec<Json>,
@@ -215,20 +215,20 @@ struct Part {
 pub(super) fn merge(
     common: &Json,
     resources: &Objects<AlertmanagerConfig>,
-    strategy: &Strategy,
-    find: &dyn Fn(&Reference) -> Known,
-) -> Result<Merged, String> {
-    let mut merged = Merged {
+    strategy: &MatcherStrategy,
+    find: &dyn Fn(&ObjectReference) -> Known,
+) -> Result<MergedConfig, String> {
+    let mut merged = MergedConfig {
         config: common.clone(),
         count: 0,
         problems: BTreeMap::new(),
         read: Vec::new(),
     };
-    let mut all = Part::default();
+    let mut all = ConfigFragment::default();
     let global = common.get("global");
     let resources: BTreeMap<_, _> = resources.iter().collect();
     for (place, resource) in resources {
-        let reader = Reader::new(namespace(&resource.metadata), find);
+        let reader = ReferenceResolver::new(namespace(&resource.metadata), find);
         match part(resource, strategy, global, &reader) {
             Ok(part) => {
                 merged.count += 1;
@@ -264,31 +264,31 @@ pub(super) fn merge(
 
 fn part(
     resource: &AlertmanagerConfig,
-    strategy: &Strategy,
+    strategy: &MatcherStrategy,
     global: Option<&Json>,
-    reader: &Reader<'_>,
-) -> Result<Part, ComponentError> {
-    let spec = common::kubernetes::spec::read::<Spec>(&resource.spec)?;
+    reader: &ReferenceResolver<'_>,
+) -> Result<ConfigFragment, ComponentError> {
+    let spec = common::kubernetes::spec::read::<AlertmanagerConfigSpec>(&resource.spec)?;
     let (space, name) = (namespace(&resource.metadata), name(&resource.metadata));
     let own = |inner: &str| match inner {
         "" => String::new(),
         inner => format!("{space}/{name}/{inner}"),
     };
     let sees_all = match strategy {
-        Strategy::None => true,
-        Strategy::OnNamespace => false,
-        Strategy::OnNamespaceExcept(other) => other == space,
+        MatcherStrategy::None => true,
+        MatcherStrategy::OnNamespace => false,
+        MatcherStrategy::OnNamespaceExcept(other) => other == space,
     };
-    let fence = (!sees_all).then(|| Matcher {
+    let fence = (!sees_all).then(|| AlertMatcher {
         name: NAMESPACE.to_owned(),
         value: space.to_owned(),
-        ..Matcher::default()
+        ..AlertMatcher::default()
     });
 
-    let mut part = Part::default();
+    let mut part = ConfigFragment::default();
     for mut rule in spec.inhibit_rules {
         for matchers in [&mut rule.target, &mut rule.source] {
-            matchers.iter().try_for_each(Matcher::check)?;
+            matchers.iter().try_for_each(AlertMatcher::check)?;
             matchers.extend(fence.clone().filter(|fence| !matchers.contains(fence)));
         }
         part.inhibit_rules.push(written(&rule)?);
@@ -322,7 +322,10 @@ fn part(
     route.r#continue = true;
     part.routes.push(written(&route)?);
     for mut interval in spec.mute_time_intervals {
-        let checked = interval.time_intervals.iter().try_for_each(Times::check);
+        let checked = interval
+            .time_intervals
+            .iter()
+            .try_for_each(TimePeriod::check);
         checked.map_err(|why| format!("time interval {:?}: {why}", interval.name))?;
         interval.name = own(&interval.name);
         part.mute_time_intervals.push(written(&interval)?);
@@ -330,7 +333,7 @@ fn part(
     Ok(part)
 }
 
-impl Route {
+impl AlertRoute {
     /// Validates the route tree and makes the names it references unique across resources.
     fn finish(
         &mut self,
@@ -342,7 +345,7 @@ impl Route {
             return Err(format!("there is no receiver {:?}", self.receiver));
         }
         self.receiver = own(&self.receiver);
-        self.matchers.iter().try_for_each(Matcher::check)?;
+        self.matchers.iter().try_for_each(AlertMatcher::check)?;
         check::group_by(&self.group_by)?;
         for (name, time) in [
             ("groupWait", &mut self.group_wait),
@@ -368,7 +371,7 @@ impl Route {
     }
 }
 
-impl Matcher {
+impl AlertMatcher {
     fn check(&self) -> Result<(), String> {
         let is_pattern = match self.match_type.as_str() {
             "" => self.regex,
@@ -380,7 +383,7 @@ impl Matcher {
     }
 }
 
-impl Times {
+impl TimePeriod {
     fn check(&self) -> Result<(), String> {
         let (mut times, mut days) = (self.times.iter(), self.days_of_month.iter());
         times.try_for_each(|range| check::times(&range.start_time, &range.end_time))?;
@@ -403,7 +406,7 @@ mod tests {
 
     use super::*;
 
-    fn find(reference: &Reference) -> Known {
+    fn find(reference: &ObjectReference) -> Known {
         let texts = [("url", "http://hook \n"), ("password", "hidden")];
         let texts = texts.map(|(key, text)| (key.to_owned(), Secret::new(text.to_owned())));
         Some(Arc::new(match reference.name.as_str() {
@@ -412,7 +415,7 @@ mod tests {
         }))
     }
 
-    fn merged(specs: &[(&str, Json)], strategy: &Strategy) -> Merged {
+    fn merged(specs: &[(&str, Json)], strategy: &MatcherStrategy) -> MergedConfig {
         let resources = specs.iter().map(|(name, spec)| {
             let metadata = json!({ "name": name, "namespace": "shop" });
             let resource = json!({ "metadata": metadata, "spec": spec });
@@ -455,7 +458,7 @@ mod tests {
                 "times": [{ "startTime": "22:00", "endTime": "24:00" }], "daysOfMonth": [{ "start": 1, "end": -1 }],
             }] }],
         });
-        let merged = merged(&[("web", spec)], &Strategy::OnNamespace);
+        let merged = merged(&[("web", spec)], &MatcherStrategy::OnNamespace);
         assert_eq!(merged.problems, BTreeMap::new());
         assert_eq!(
             merged.config,
@@ -557,7 +560,7 @@ mod tests {
             let fine = times(
                 json!({ "weekdays": ["Monday:friday"], "months": ["1:march"], "years": ["2026"] }),
             );
-            let merged = merged(&[("bad", spec), ("fine", fine)], &Strategy::None);
+            let merged = merged(&[("bad", spec), ("fine", fine)], &MatcherStrategy::None);
             let problems: Vec<&String> = merged.problems.values().collect();
             assert!(
                 merged.count == 1 && problems[0].contains(words),
@@ -596,7 +599,7 @@ mod tests {
                 json!({ "route": {}, "receivers": [{ "name": "a" }, { "name": "a" }] }),
             ),
         ];
-        let merged = merged(&specs, &Strategy::None);
+        let merged = merged(&specs, &MatcherStrategy::None);
         let routes =
             json!([{ "receiver": "shop/good/a", "continue": true }, { "receiver": "null" }]);
         assert_eq!(merged.config["route"]["routes"], routes);

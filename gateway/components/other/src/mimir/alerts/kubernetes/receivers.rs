@@ -1,7 +1,7 @@
 //! Converts receivers to Alertmanager's format: field names become snake case, with a few
 //! exceptions, and secret references are inlined.
 
-use common::kubernetes::references::{AnyKey, Key, Reader};
+use common::kubernetes::references::{AnyKey, KeySelector, ReferenceResolver};
 use engine::graph::ComponentError;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
@@ -27,7 +27,7 @@ const MAPS: [&str; 3] = ["attributes", "endpointParams", "proxyConnectHeader"];
 pub(super) fn convert(
     receiver: &Map<String, Json>,
     name: String,
-    reader: &Reader<'_>,
+    reader: &ReferenceResolver<'_>,
 ) -> Result<Json, String> {
     let mut converted = Map::from_iter([("name".to_owned(), name.into())]);
     for (kind, configs) in receiver.iter().filter(|(member, _)| *member != "name") {
@@ -80,7 +80,7 @@ fn special(kind: &str, mut config: Map<String, Json>) -> Map<String, Json> {
 /// Converts an object, omitting empty values because they would override defaults.
 fn object(
     members: Option<&Map<String, Json>>,
-    reader: &Reader<'_>,
+    reader: &ReferenceResolver<'_>,
 ) -> Result<Map<String, Json>, String> {
     let mut converted = Map::new();
     for (name, member) in members.into_iter().flatten() {
@@ -116,10 +116,10 @@ fn object(
     Ok(converted)
 }
 
-fn value(value: &Json, reader: &Reader<'_>) -> Result<Json, ComponentError> {
+fn value(value: &Json, reader: &ReferenceResolver<'_>) -> Result<Json, ComponentError> {
     match value {
         Json::Object(members) if members.contains_key("key") => {
-            let key = Key::deserialize(value).map_err(|error| error.to_string())?;
+            let key = KeySelector::deserialize(value).map_err(|error| error.to_string())?;
             Ok(reader.secret(&key)?.expose().into())
         }
         Json::Object(members)

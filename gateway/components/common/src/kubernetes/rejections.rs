@@ -55,7 +55,7 @@ const CONFLICT: u16 = 409;
 
 /// A rejected resource.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Refusal {
+pub struct RejectedResource {
     /// The resource.
     pub resource: ObjectReference,
     /// The event action, as in the Prometheus Operator.
@@ -64,7 +64,7 @@ pub struct Refusal {
     pub why: String,
 }
 
-impl Refusal {
+impl RejectedResource {
     pub fn new<K: Resource<DynamicType = ()>>(
         resource: &K,
         action: &'static str,
@@ -121,7 +121,7 @@ impl Refusal {
 
 /// Reports rejections in the background until it is dropped.
 pub struct RejectionReporter {
-    written_event: watch::Sender<Vec<Refusal>>,
+    written_event: watch::Sender<Vec<RejectedResource>>,
     _task: JoinSet<()>,
 }
 
@@ -144,7 +144,7 @@ impl RejectionReporter {
     }
 
     /// Replaces the set of rejected resources.
-    pub fn are(&self, all: Vec<Refusal>) {
+    pub fn are(&self, all: Vec<RejectedResource>) {
         self.written_event.send_if_modified(|last| {
             let has_changed = *last != all;
             *last = all;
@@ -164,7 +164,7 @@ struct EventWriter {
 }
 
 impl EventWriter {
-    async fn follow(mut self, mut all: watch::Receiver<Vec<Refusal>>) {
+    async fn follow(mut self, mut all: watch::Receiver<Vec<RejectedResource>>) {
         loop {
             let refusals = all.borrow_and_update().clone();
             let pause = match self.write(&refusals).await {
@@ -181,7 +181,7 @@ impl EventWriter {
     }
 
     /// Writes the events that were not written recently.
-    async fn write(&mut self, refusals: &[Refusal]) -> Result<(), String> {
+    async fn write(&mut self, refusals: &[RejectedResource]) -> Result<(), String> {
         self.written.retain(|_, at| at.elapsed() < REPEAT_INTERVAL);
         let mut may_write = HashMap::new();
         for refusal in refusals {
@@ -246,7 +246,7 @@ impl EventWriter {
         Ok(true)
     }
 
-    async fn write_event(&self, refusal: &Refusal) -> Result<(), kube::Error> {
+    async fn write_event(&self, refusal: &RejectedResource) -> Result<(), kube::Error> {
         let events: Api<Event> = Api::namespaced(self.client.clone(), refusal.namespace());
         let event = refusal.event();
         match events.create(&PostParams::default(), &event).await {
@@ -364,8 +364,8 @@ mod tests {
         }
     }
 
-    fn refusal(why: &str) -> Refusal {
-        Refusal {
+    fn refusal(why: &str) -> RejectedResource {
+        RejectedResource {
             resource: ObjectReference {
                 kind: Some("ServiceMonitor".to_owned()),
                 name: Some("web".to_owned()),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc};
 use engine::{
     batch::{
         Batch, Context, Effects, Loki, Otlp, Payload, Refusal, RefusalKind, Reservation, Tenant,
-        With,
+        WithEffects,
     },
     delivery::Intake,
     graph::{ComponentContext, Fanout},
@@ -18,7 +18,7 @@ use crate::receivers::loki::{LogsReceiver, fanout};
 
 /// The output of a log source.
 #[derive(Clone, Debug)]
-pub struct Outlet {
+pub struct SourceOutput {
     intake: Intake,
     outputs: Fanout,
     services: Services,
@@ -29,7 +29,7 @@ pub type Drops = BTreeMap<&'static str, u64>;
 
 /// State that is committed together with a batch of lines.
 #[derive(Clone, Debug, Default)]
-pub struct Attached {
+pub struct AttachedState {
     /// Changes to persistent counters, such as a read position.
     pub notes: Vec<(wal::PersistentCounter, u64)>,
     /// Lines that the source dropped. They are counted once the batch is durable.
@@ -43,13 +43,13 @@ pub struct Attached {
 /// backend's rejection behind an exporter whose queue is disabled.
 ///
 /// The source's position has not moved. A source whose sender keeps a copy withholds the
-/// acknowledgement; one that would read the same lines forever calls [`Refused::skip`].
+/// acknowledgement; one that would read the same lines forever calls [`PipelineRefused::skip`].
 #[derive(Debug)]
-pub struct Refused {
+pub struct PipelineRefused {
     notes: Vec<(wal::PersistentCounter, u64)>,
 }
 
-impl Refused {
+impl PipelineRefused {
     /// Moves the source's position past the refused lines.
     pub fn skip(self) {
         for (counter, change) in self.notes {
@@ -58,7 +58,7 @@ impl Refused {
     }
 }
 
-impl Outlet {
+impl SourceOutput {
     /// Creates the output from a component to Loki receivers.
     pub fn new(ctx: &ComponentContext, forward_to: &[LogsReceiver]) -> Self {
         Self::to(ctx, fanout(forward_to).of(ctx))
@@ -90,12 +90,12 @@ impl Outlet {
     pub async fn forward(
         &self,
         payload: impl Into<Payload>,
-        attached: Attached,
-    ) -> Result<(), Refused> {
+        attached: AttachedState,
+    ) -> Result<(), PipelineRefused> {
         let (mut parts, mut is_refused) = (vec![payload.into()], false);
-        let memory_only = Attached {
+        let memory_only = AttachedState {
             reservation: attached.reservation.clone(),
-            ..Attached::default()
+            ..AttachedState::default()
         };
         while let Some(part) = parts.pop() {
             // The position moves only with the last part.
@@ -123,7 +123,7 @@ impl Outlet {
         }
         if is_refused {
             self.dropped(attached.drops);
-            return Err(Refused {
+            return Err(PipelineRefused {
                 notes: attached.notes,
             });
         }
@@ -131,7 +131,7 @@ impl Outlet {
     }
 
     /// Submits one batch until it is durable or refused permanently.
-    async fn submit(&self, payload: &Payload, attached: &Attached) -> Result<(), Refusal> {
+    async fn submit(&self, payload: &Payload, attached: &AttachedState) -> Result<(), Refusal> {
         let (mut effects, no_tenant) = (Effects::default(), Tenant::default());
         for (reason, items) in &attached.drops {
             effects.dropped(
@@ -142,7 +142,7 @@ impl Outlet {
                 *items,
             );
         }
-        let with = With {
+        let with = WithEffects {
             consumer: self.outputs.clone(),
             appends: Vec::new(),
             effects,

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use engine::net::{
     Listener,
     accept::accept,
-    listener::Stream,
+    listener::AcceptedStream,
     server::{CONNECTIONS, HEADER_TIMEOUT},
 };
 use tokio::{
@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Reader, Service,
+    LineProtocol, StreamParser,
     available::{self, read_more},
     forward,
 };
@@ -36,12 +36,20 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many more reads are made after the listener stops, so that buffered data is not lost.
 const LAST_READS: usize = 8;
 
-pub(super) async fn listen<S: Service>(service: Arc<S>, socket: Listener, stop: CancellationToken) {
+pub(super) async fn listen<S: LineProtocol>(
+    service: Arc<S>,
+    socket: Listener,
+    stop: CancellationToken,
+) {
     let serve = |stream, stop| connection(service.clone(), stream, stop);
     accept(socket, CONNECTIONS, stop, serve).await;
 }
 
-async fn connection<S: Service>(service: Arc<S>, stream: Stream, stop: CancellationToken) {
+async fn connection<S: LineProtocol>(
+    service: Arc<S>,
+    stream: AcceptedStream,
+    stop: CancellationToken,
+) {
     let reader = service.connection(stream.ends()).await;
     match service.way().encryption.config() {
         None => receive(&*service, stream, reader, &stop).await,
@@ -58,7 +66,7 @@ async fn connection<S: Service>(service: Arc<S>, stream: Stream, stop: Cancellat
 
 /// Reads lines until the connection ends. The next read starts only after the previous lines are
 /// durable.
-async fn receive<S: Service>(
+async fn receive<S: LineProtocol>(
     service: &S,
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     mut reader: S::Reader,

@@ -2,7 +2,7 @@
 
 use common::kubernetes::{
     labels::TargetLabelBuilder,
-    pod::Pod,
+    pod::CachedPod,
     watch::{Objects, join},
 };
 use k8s_openapi::api::{
@@ -16,7 +16,7 @@ use k8s_openapi::api::{
 pub struct ClusterObjects {
     pub nodes: Option<Objects<Node>>,
     pub namespaces: Option<Objects<Namespace>>,
-    pub pods: Objects<Pod>,
+    pub pods: Objects<CachedPod>,
     pub services: Objects<Service>,
     pub endpoints: Objects<Endpoints>,
     pub slices: Objects<EndpointSlice>,
@@ -40,7 +40,7 @@ impl ClusterObjects {
     }
 
     /// Resolves a reference to a pod.
-    pub(super) fn pod(&self, reference: Option<&ObjectReference>) -> Option<&Pod> {
+    pub(super) fn pod(&self, reference: Option<&ObjectReference>) -> Option<&CachedPod> {
         let reference = reference.filter(|found| found.kind.as_deref() == Some("Pod"))?;
         let text = |value: &Option<String>| value.clone().unwrap_or_default();
         let key = join(&text(&reference.namespace), &text(&reference.name));

@@ -9,13 +9,13 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    api::Api,
-    cache::Cache,
+    api::RemoteConfigClient,
+    cache::ConfigCache,
     messages::{
-        EffectiveConfig, GetConfigRequest, GetConfigResponse, RegisterCollectorRequest,
-        RemoteConfigStatus, Status, effective,
+        ConfigStatus, EffectiveConfig, GetConfigRequest, GetConfigResponse,
+        RegisterCollectorRequest, RemoteConfigStatus, effective,
     },
-    meters::Meters,
+    metrics::RemoteConfigMetrics,
 };
 
 /// Poll jitter, so that gateways that started together do not poll in lockstep.
@@ -26,16 +26,16 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long to wait for the first response before loading the cached configuration. The server
 /// takes priority so that it can replace a configuration that crashes the gateway.
-const FIRST_PATIENCE: Duration = Duration::from_secs(3);
+const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A value that is sent to the server only when it has changed or the last send failed.
 #[derive(Debug, Default)]
-struct Told<T> {
+struct ReportedValue<T> {
     now: Option<T>,
     sent: Option<T>,
 }
 
-impl<T: Clone + PartialEq> Told<T> {
+impl<T: Clone + PartialEq> ReportedValue<T> {
     fn is_new(&self) -> bool {
         self.now.is_some() && self.now != self.sent
     }
@@ -57,7 +57,7 @@ impl<T: Clone + PartialEq> Told<T> {
 
 /// The gateway's identity and poll interval.
 #[derive(Clone, Debug)]
-pub(super) struct Identity {
+pub(super) struct CollectorIdentity {
     pub(super) id: String,
     pub(super) name: String,
     pub(super) attributes: BTreeMap<String, String>,
@@ -66,13 +66,13 @@ pub(super) struct Identity {
 
 /// A received configuration that failed to load.
 #[derive(Debug)]
-struct Refused {
+struct RejectedConfig {
     text: String,
     mistakes: String,
 }
 
 /// The result of one poll.
-struct Answer {
+struct PollResult {
     registered: Result<(), ComponentError>,
     fetched: Result<GetConfigResponse, ComponentError>,
     /// The request duration.
@@ -81,12 +81,12 @@ struct Answer {
 
 /// The state between two polls.
 #[derive(Debug)]
-pub(super) struct Follower {
-    api: Api,
-    identity: Identity,
-    cache: Cache,
+pub(super) struct ConfigPoller {
+    api: RemoteConfigClient,
+    identity: CollectorIdentity,
+    cache: ConfigCache,
     beside: Arc<RemoteGraphHandle>,
-    meters: Meters,
+    meters: RemoteConfigMetrics,
     is_registered: bool,
     /// The server's hash of the last configuration it sent.
     remote_hash: String,
@@ -94,20 +94,20 @@ pub(super) struct Follower {
     received: Option<String>,
     loaded: Option<String>,
     /// The last received configuration, if it failed to load.
-    refused: Option<Refused>,
-    status: Told<RemoteConfigStatus>,
-    effective: Told<EffectiveConfig>,
+    refused: Option<RejectedConfig>,
+    status: ReportedValue<RemoteConfigStatus>,
+    effective: ReportedValue<EffectiveConfig>,
 }
 
-impl Follower {
+impl ConfigPoller {
     pub(super) fn new(
-        api: Api,
-        identity: Identity,
-        cache: Cache,
+        api: RemoteConfigClient,
+        identity: CollectorIdentity,
+        cache: ConfigCache,
         beside: Arc<RemoteGraphHandle>,
-        meters: Meters,
+        meters: RemoteConfigMetrics,
     ) -> Self {
-        let status = Told {
+        let status = ReportedValue {
             now: Some(RemoteConfigStatus::default()),
             sent: None,
         };
@@ -123,7 +123,7 @@ impl Follower {
             loaded: None,
             refused: None,
             status,
-            effective: Told::default(),
+            effective: ReportedValue::default(),
         }
     }
 
@@ -166,11 +166,11 @@ impl Follower {
 
     /// Registers the gateway if necessary, then fetches and loads the configuration.
     async fn poll(&mut self, is_first: bool) -> Result<(), String> {
-        let Answer {
+        let PollResult {
             registered,
             fetched,
             after,
-        } = self.ask(is_first).await;
+        } = self.poll_once(is_first).await;
         self.is_registered |= registered.is_ok();
         match fetched {
             Ok(response) => {
@@ -179,24 +179,24 @@ impl Follower {
                 if response.not_modified {
                     self.not_modified().await
                 } else {
-                    self.take(response).await
+                    self.apply_response(response).await
                 }
             }
             Err(error) => {
                 self.nothing_told();
                 self.meters.failed();
                 let error = error.to_string();
-                self.becomes(Status::Failed, &error);
+                self.becomes(ConfigStatus::Failed, &error);
                 return Err(error);
             }
         }
         if self.status.is_new() || self.effective.is_new() {
-            self.tell().await;
+            self.report_status().await;
         }
         registered.map_err(|error| error.to_string())?;
         match &self.refused {
             None => Ok(()),
-            Some(Refused { mistakes, .. }) => Err(format!(
+            Some(RejectedConfig { mistakes, .. }) => Err(format!(
                 "the remote configuration was not loaded: {mistakes}"
             )),
         }
@@ -204,7 +204,7 @@ impl Follower {
 
     /// Queries the server. On the first poll, loads the cached configuration if the server is slow
     /// or fails.
-    async fn ask(&mut self, is_first: bool) -> Answer {
+    async fn poll_once(&mut self, is_first: bool) -> PollResult {
         let (api, id) = (self.api.clone(), &self.identity);
         let register = (!self.is_registered).then(|| RegisterCollectorRequest {
             id: id.id.clone(),
@@ -220,7 +220,7 @@ impl Follower {
             let since = Instant::now();
             let fetched = api.get_config(&request).await;
             let after = since.elapsed();
-            Answer {
+            PollResult {
                 registered,
                 fetched,
                 after,
@@ -229,7 +229,7 @@ impl Follower {
         if !is_first {
             return asked.await;
         }
-        if let Ok(answer) = timeout(FIRST_PATIENCE, &mut asked).await {
+        if let Ok(answer) = timeout(FIRST_POLL_TIMEOUT, &mut asked).await {
             if answer.fetched.is_err() {
                 self.load_kept().await;
             }
@@ -252,7 +252,7 @@ impl Follower {
 
     /// Reports status changes without waiting for the next poll. The response is ignored; the next
     /// poll fetches it again.
-    async fn tell(&mut self) {
+    async fn report_status(&mut self) {
         let request = self.request();
         let since = Instant::now();
         match self.api.get_config(&request).await {
@@ -267,19 +267,19 @@ impl Follower {
     }
 
     async fn not_modified(&mut self) {
-        if let Some(Refused { text, .. }) = self.refused.take() {
+        if let Some(RejectedConfig { text, .. }) = self.refused.take() {
             // The failure may have been transient, such as a module that could not be fetched.
             self.load_received(text).await;
         } else if self.loaded == self.received
             && let Some(sum) = &self.loaded
         {
             self.meters.loaded(sum);
-            self.becomes(Status::Applied, "");
+            self.becomes(ConfigStatus::Applied, "");
         }
     }
 
     /// Loads a received configuration unless it is unchanged.
-    async fn take(&mut self, response: GetConfigResponse) {
+    async fn apply_response(&mut self, response: GetConfigResponse) {
         if !response.hash.is_empty() {
             self.remote_hash = response.hash;
         }
@@ -293,9 +293,9 @@ impl Follower {
         if self.loaded.as_ref() == Some(&sum) {
             // Already running: a bad change was reverted, or it was loaded from the cache.
             self.meters.loaded(&sum);
-            return self.becomes(Status::Applied, "");
+            return self.becomes(ConfigStatus::Applied, "");
         }
-        self.becomes(Status::Applying, "");
+        self.becomes(ConfigStatus::Applying, "");
         self.load_received(response.content).await;
     }
 
@@ -303,15 +303,15 @@ impl Follower {
         match self.load(&text).await {
             Ok(()) => {
                 tracing::info!(block = "remotecfg", "loaded the remote configuration");
-                self.becomes(Status::Applied, "");
+                self.becomes(ConfigStatus::Applied, "");
                 if let Err(error) = self.cache.write(text).await {
                     tracing::error!(block = "remotecfg", "{error}");
                 }
             }
             Err(mistakes) => {
                 self.meters.not_loaded();
-                self.becomes(Status::Failed, &mistakes);
-                self.refused = Some(Refused { text, mistakes });
+                self.becomes(ConfigStatus::Failed, &mistakes);
+                self.refused = Some(RejectedConfig { text, mistakes });
             }
         }
     }
@@ -347,7 +347,7 @@ impl Follower {
         Ok(())
     }
 
-    fn becomes(&mut self, status: Status, error: &str) {
+    fn becomes(&mut self, status: ConfigStatus, error: &str) {
         self.status.now = Some(RemoteConfigStatus {
             status: status.into(),
             error_message: error.to_owned(),

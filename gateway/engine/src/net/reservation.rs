@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http_body::Body;
 use protos::{Budget, FormatError};
 
-use super::body::{self, Pace};
+use super::body::{self, PacedBodyReader};
 use crate::batch::{
     BudgetExhausted, CodecError, MemoryBudget, Refusal, RefusalKind, Reservation, Tenant,
 };
@@ -21,12 +21,12 @@ const TRANSLATION_GENEROUS_MAX: u64 = 16 << 20;
 
 /// One request's reservation in the memory budget. It grows before each allocation.
 #[derive(Debug)]
-pub struct Share {
+pub struct RequestReservation {
     memory: MemoryBudget,
     reservation: Reservation,
 }
 
-impl Share {
+impl RequestReservation {
     /// Creates an empty reservation that does not count towards any tenant's fair share.
     pub fn new(memory: MemoryBudget) -> Self {
         let reservation = memory.empty_reservation(None);
@@ -50,7 +50,7 @@ impl Share {
     /// # Errors
     /// If not enough memory is available. The numbers in the error include what the request already
     /// holds.
-    pub fn take(&mut self, bytes: u64) -> Result<(), BudgetExhausted> {
+    pub fn try_grow(&mut self, bytes: u64) -> Result<(), BudgetExhausted> {
         let held = self.bytes();
         self.reservation
             .grow(bytes)
@@ -60,12 +60,12 @@ impl Share {
             })
     }
 
-    /// Like [`Share::take`], but returns the refusal for the client.
+    /// Like [`RequestReservation::take`], but returns the refusal for the client.
     ///
     /// # Errors
     /// If not enough memory is available.
     pub fn reserve(&mut self, bytes: u64) -> Result<(), Refusal> {
-        let taken = self.take(bytes);
+        let taken = self.try_grow(bytes);
         taken.map_err(|exhausted| self.no_memory(exhausted))
     }
 
@@ -85,11 +85,11 @@ impl Share {
     /// If the body is too large, too slow or incomplete, or if not enough memory is available.
     pub async fn read_body<B: Body<Data = Bytes> + Unpin>(
         &mut self,
-        body: &mut Pace<B>,
+        body: &mut PacedBodyReader<B>,
         limit: u64,
     ) -> Result<Bytes, Refusal> {
         let capped = self.cap(limit);
-        let read = body::read(body, capped, &mut |bytes| self.take(bytes)).await;
+        let read = body::read(body, capped, &mut |bytes| self.try_grow(bytes)).await;
         read.map_err(|error| self.read_failed(error, limit))
     }
 
@@ -136,7 +136,7 @@ impl Share {
         (self.bytes() > 0).then(|| Arc::new(self.reservation))
     }
 
-    /// Like [`Share::keep`], but first releases all but `bytes`.
+    /// Like [`RequestReservation::keep`], but first releases all but `bytes`.
     pub fn settle(mut self, bytes: u64) -> Option<Arc<Reservation>> {
         self.shrink_to(bytes);
         self.keep()
@@ -165,8 +165,8 @@ impl Share {
         limit.min(self.memory.limit())
     }
 
-    /// Like [`Share::unread`], for a body read with a capped limit. `limit` is the size limit
-    /// before [`Share::cap`].
+    /// Like [`RequestReservation::unread`], for a body read with a capped limit. `limit` is the size limit
+    /// before [`RequestReservation::cap`].
     pub(super) fn read_failed(&self, error: body::BodyError, limit: u64) -> Refusal {
         match error {
             body::BodyError::TooLarge { limit: capped } if capped < limit => {
@@ -225,7 +225,7 @@ mod tests {
             &b"\x92\x01\x80".repeat(records.into()),
         ]
         .concat();
-        Share::new(memory.clone()).translate(event.len(), |budget| {
+        RequestReservation::new(memory.clone()).translate(event.len(), |budget| {
             assert!(memory.used() >= budget.heap, "memory is reserved first");
             let event = fluent::event(&event, 0, budget, |_, _| Err(String::new()))?;
             Ok(event.records)

@@ -6,20 +6,20 @@ use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
 use super::{
-    report::{self, Gauge, Report},
-    settings::{Pattern, SettingsError, null_as_default},
+    report::{self, ProbeGauge, ProbeReport},
+    settings::{RegexPattern, SettingsError, null_as_default},
     tls::{TlsError, TlsSettings, encrypt},
 };
 
-pub(super) const FAILED_BY_REGEX: Gauge = Gauge::new(
+pub(super) const FAILED_BY_REGEX: ProbeGauge = ProbeGauge::new(
     "probe_failed_due_to_regex",
     "Whether a regular expression check failed the probe.",
 );
-const FAILED_BY_BYTES: Gauge = Gauge::new(
+const FAILED_BY_BYTES: ProbeGauge = ProbeGauge::new(
     "probe_failed_due_to_bytes",
     "Whether an expect_bytes check failed the probe.",
 );
-const INFORMATION: Gauge = Gauge::new(
+const INFORMATION: ProbeGauge = ProbeGauge::new(
     "probe_expect_info",
     "Labels extracted from the matched response.",
 );
@@ -40,7 +40,10 @@ pub(crate) enum DialogueError {
         "no line matched {expected:?} before the connection closed; the last line was \
                  {last:?}"
     )]
-    NoMatch { expected: Pattern, last: String },
+    NoMatch {
+        expected: RegexPattern,
+        last: String,
+    },
     #[error("cannot read the expected bytes: {0}")]
     ReadBytes(#[source] io::Error),
     #[error("the response does not match expect_bytes")]
@@ -50,11 +53,11 @@ pub(crate) enum DialogueError {
 /// One step. Its parts run in the order expect, send, STARTTLS.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Step {
-    expect: Option<Pattern>,
+pub(super) struct QueryResponse {
+    expect: Option<RegexPattern>,
     expect_bytes: String,
     #[serde(deserialize_with = "null_as_default")]
-    labels: Vec<Label>,
+    labels: Vec<CaptureLabel>,
     send: String,
     starttls: bool,
 }
@@ -62,12 +65,12 @@ pub(super) struct Step {
 /// A label built from the captures of `expect`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Label {
+struct CaptureLabel {
     name: String,
     value: String,
 }
 
-impl Step {
+impl QueryResponse {
     /// Rejects conflicting settings.
     pub(super) fn check(&self) -> Result<(), SettingsError> {
         if self.expect.is_some() && !self.expect_bytes.is_empty() {
@@ -92,16 +95,16 @@ type Stream = BufReader<Box<dyn ReadWrite>>;
 pub(super) async fn run_steps(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     is_secure: bool,
-    steps: &[Step],
+    steps: &[QueryResponse],
     tls: &TlsSettings,
     host: &str,
-    report: &mut Report,
+    report: &mut ProbeReport,
 ) -> Result<(), DialogueError> {
     let mut stream: Stream = BufReader::new(Box::new(stream));
     if is_secure {
         stream = secure(stream, tls, host, report).await?;
     }
-    report.begin(report::Step::Answer);
+    report.begin(report::ProbeStep::Answer);
     for step in steps {
         let mut answer = step.send.clone().into_bytes();
         if let Some(expected) = &step.expect {
@@ -133,7 +136,7 @@ async fn secure(
     stream: Stream,
     tls: &TlsSettings,
     host: &str,
-    report: &mut Report,
+    report: &mut ProbeReport,
 ) -> Result<Stream, DialogueError> {
     let (stream, handshake) = encrypt(stream.into_inner(), tls, host, &[], report).await?;
     handshake.report(report);
@@ -143,8 +146,8 @@ async fn secure(
 /// Reads lines until one matches.
 async fn expect<S: AsyncRead + Unpin>(
     stream: &mut BufReader<S>,
-    expected: &Pattern,
-    report: &mut Report,
+    expected: &RegexPattern,
+    report: &mut ProbeReport,
 ) -> Result<Vec<u8>, DialogueError> {
     let mut last = Vec::new();
     loop {
@@ -187,7 +190,7 @@ async fn read_line<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -> io::Resul
 async fn expect_bytes<S: AsyncRead + Unpin>(
     stream: &mut BufReader<S>,
     expected: &[u8],
-    report: &mut Report,
+    report: &mut ProbeReport,
 ) -> Result<(), DialogueError> {
     report.set(&FAILED_BY_BYTES, 0.0);
     let mut found = vec![0; expected.len()];
@@ -200,11 +203,15 @@ async fn expect_bytes<S: AsyncRead + Unpin>(
     Ok(())
 }
 
-fn report_expect_info(labels: &[Label], found: &regex::bytes::Captures<'_>, report: &mut Report) {
+fn report_expect_info(
+    labels: &[CaptureLabel],
+    found: &regex::bytes::Captures<'_>,
+    report: &mut ProbeReport,
+) {
     if labels.is_empty() {
         return;
     }
-    let value = |label: &Label| {
+    let value = |label: &CaptureLabel| {
         let mut value = Vec::new();
         found.expand(label.value.as_bytes(), &mut value);
         String::from_utf8_lossy(&value).into_owned()

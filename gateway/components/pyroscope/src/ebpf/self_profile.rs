@@ -3,18 +3,18 @@
 use std::{io::ErrorKind, process, thread::sleep, time::Duration};
 
 use common::clock;
-use profiler::{Demangle, Profiler};
+use profiler::{DemangleMode, Profiler};
 use protos::pprof::Times;
 use tokio::time::Instant;
 
-use super::profiles::{Look, whole};
+use super::profiles::{RenderOptions, whole};
 
 /// Samples per second on each busy thread, as in Go's profiler.
 const RATE: u32 = 100;
 
 /// How its functions are shown.
-const LOOK: Look = Look {
-    demangle: Demangle::Simplified,
+const LOOK: RenderOptions = RenderOptions {
+    demangle: DemangleMode::Simplified,
     with_names: true,
     with_addresses: false,
     with_kernel: true,

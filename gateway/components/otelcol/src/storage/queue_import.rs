@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::positions::Positions;
+use common::positions::PositionStore;
 use engine::{
     batch::{Batch, Consumer, Context, Otlp, Payload, RefusalKind},
     delivery::Intake,
@@ -25,7 +25,7 @@ use rustix::fs::{FlockOperation, flock};
 use tokio::time::sleep;
 use xxhash_rust::xxh64::xxh64;
 
-use super::{BUCKET, bolt::Bucket, find_storage_files};
+use super::{BUCKET, bolt::BoltBucket, find_storage_files};
 
 /// How often to check whether the other process has released the file.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,7 +34,7 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const WITH_CONTEXT: u8 = 0x0D;
 
 /// Imports the queues left for one exporter.
-pub(crate) struct Unsent<'a> {
+pub(crate) struct QueueImporter<'a> {
     pub(crate) ctx: &'a ComponentContext,
     /// The exporter to submit requests to.
     pub(crate) to: &'a dyn Consumer,
@@ -45,15 +45,15 @@ pub(crate) struct Unsent<'a> {
 }
 
 /// A Collector's persistent queue.
-struct Queue {
-    bucket: Bucket,
+struct PersistentQueue {
+    bucket: BoltBucket,
     /// Request indexes in delivery order.
     requests: Vec<u64>,
 }
 
 /// Queue metadata, stored under a single key since Collector 0.130.
 #[derive(Clone, PartialEq, Message)]
-struct Metadata {
+struct QueueMetadata {
     #[prost(fixed64, tag = "3")]
     read: u64,
     #[prost(fixed64, tag = "4")]
@@ -69,9 +69,9 @@ struct WithContext {
     data: Bytes,
 }
 
-impl Unsent<'_> {
+impl QueueImporter<'_> {
     /// Runs the import alongside `delivery`, until that finishes.
-    pub(crate) async fn beside<T>(&self, delivery: impl Future<Output = T>) -> T {
+    pub(crate) async fn run_alongside<T>(&self, delivery: impl Future<Output = T>) -> T {
         tokio::select! {
             ended = delivery => ended,
             never = self.import() => match never {},
@@ -110,7 +110,7 @@ impl Unsent<'_> {
             return Ok(());
         };
         let log = self.ctx.services().log();
-        let positions = Positions::open(log, self.ctx.id(), ["unsent"]).await?;
+        let positions = PositionStore::open(log, self.ctx.id(), ["unsent"]).await?;
         let key = xxh64(path.as_os_str().as_encoded_bytes(), 0).max(1);
         let position = positions.of(key)?;
         let taken = position.get().map_or(0, |[taken]| taken);
@@ -142,11 +142,11 @@ impl Unsent<'_> {
     }
 
     /// Opens a queue, if it exists, waiting until no other process has it locked.
-    async fn open(&self, path: &Path) -> io::Result<Option<Queue>> {
+    async fn open(&self, path: &Path) -> io::Result<Option<PersistentQueue>> {
         let mut has_logged = false;
         loop {
             let at = path.to_owned();
-            let opened = tokio::task::spawn_blocking(move || Queue::open(&at)).await;
+            let opened = tokio::task::spawn_blocking(move || PersistentQueue::open(&at)).await;
             match opened.map_err(io::Error::other)? {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -188,17 +188,17 @@ impl Unsent<'_> {
     }
 }
 
-impl Queue {
+impl PersistentQueue {
     fn open(path: &Path) -> io::Result<Self> {
         let file = File::open(path)?;
         flock(&file, FlockOperation::NonBlockingLockShared)?;
         let bytes = file.metadata()?.len();
-        let Some(bucket) = Bucket::open(file, BUCKET)? else {
+        let Some(bucket) = BoltBucket::open(file, BUCKET)? else {
             return Err(io::Error::other("not a Collector storage file"));
         };
         let metadata = match bucket.get("qmv0")? {
-            Some(bytes) => Metadata::decode(&*bytes).map_err(io::Error::other)?,
-            None => Metadata::before_0_130(&bucket)?,
+            Some(bytes) => QueueMetadata::decode(&*bytes).map_err(io::Error::other)?,
+            None => QueueMetadata::before_0_130(&bucket)?,
         };
         if metadata.written.saturating_sub(metadata.read) > bytes {
             return Err(io::Error::other(
@@ -229,9 +229,9 @@ impl Queue {
     }
 }
 
-impl Metadata {
+impl QueueMetadata {
     /// Reads the old format, which has one key per value.
-    fn before_0_130(bucket: &Bucket) -> io::Result<Self> {
+    fn before_0_130(bucket: &BoltBucket) -> io::Result<Self> {
         let numbers = |key, skipped| -> io::Result<Vec<u64>> {
             let bytes = bucket.get(key)?.unwrap_or_default();
             let bytes = bytes.get(skipped..).unwrap_or_default().chunks_exact(8);

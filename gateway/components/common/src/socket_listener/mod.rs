@@ -11,23 +11,23 @@ use std::{future::Future, net::SocketAddr, sync::Arc, time::Duration};
 
 use engine::{
     batch::{MemoryBudget, Payload, Reservation},
-    net::{Listener, tls::Encryption},
+    net::{Listener, tls::ServerTlsHandle},
 };
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::outlet::{Attached, Drops, Outlet};
+use crate::source_output::{AttachedState, Drops, SourceOutput};
 
 /// How long a stopping listener waits for its last lines to become durable.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
 /// A line protocol served on a socket.
-pub trait Service: Send + Sync + 'static {
+pub trait LineProtocol: Send + Sync + 'static {
     /// The parser for one connection.
-    type Reader: Reader;
+    type Reader: StreamParser;
 
     /// The state that all connections of the listener share.
-    fn way(&self) -> &Way;
+    fn way(&self) -> &ListenerContext;
 
     /// Creates the parser for a new connection. `ends` holds the remote and the local address.
     fn connection(
@@ -43,7 +43,7 @@ pub trait Service: Send + Sync + 'static {
 }
 
 /// Parses the bytes of a connection into lines.
-pub trait Reader: Send {
+pub trait StreamParser: Send {
     /// The buffer to which received bytes are appended.
     fn buffer(&mut self) -> &mut Vec<u8>;
 
@@ -71,7 +71,7 @@ pub trait Reader: Send {
 }
 
 /// Parses datagrams into lines.
-pub trait Datagrams: Send {
+pub trait DatagramParser: Send {
     /// The maximum size of a datagram. Longer ones are truncated.
     fn bytes_max(&self) -> usize;
 
@@ -94,21 +94,21 @@ pub trait Datagrams: Send {
 }
 
 /// The state that all connections of a listener share.
-pub struct Way {
-    pub encryption: Encryption,
+pub struct ListenerContext {
+    pub encryption: ServerTlsHandle,
     pub memory: MemoryBudget,
-    pub outlet: Outlet,
+    pub outlet: SourceOutput,
 }
 
 /// Serves connections until `stop` is cancelled.
-pub async fn serve<S: Service>(service: Arc<S>, socket: Listener, stop: CancellationToken) {
+pub async fn serve<S: LineProtocol>(service: Arc<S>, socket: Listener, stop: CancellationToken) {
     connections::listen(service, socket, stop).await;
 }
 
 /// Receives datagrams until `stop` is cancelled.
-pub async fn receive<S: Service>(
+pub async fn receive<S: LineProtocol>(
     service: &S,
-    datagrams: impl Datagrams,
+    datagrams: impl DatagramParser,
     socket: &Listener,
     stop: &CancellationToken,
 ) {
@@ -117,9 +117,9 @@ pub async fn receive<S: Service>(
 
 /// Forwards lines until they are durable, or the listener stopped a while ago. Returns whether they
 /// are durable, which is the condition for acknowledging them.
-async fn forward<S: Service>(
+async fn forward<S: LineProtocol>(
     service: &S,
-    outlet: &Outlet,
+    outlet: &SourceOutput,
     (payload, drops): (Payload, Drops),
     reservation: Option<Reservation>,
     stop: &CancellationToken,
@@ -128,10 +128,10 @@ async fn forward<S: Service>(
     if lines == 0 && drops.is_empty() {
         return true;
     }
-    let attached = Attached {
+    let attached = AttachedState {
         drops,
         reservation: reservation.map(Arc::new),
-        ..Attached::default()
+        ..AttachedState::default()
     };
     let late = async {
         stop.cancelled().await;

@@ -23,7 +23,7 @@ struct HashLabels {
 
 /// The metrics. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Meters {
+pub(super) struct RemoteConfigMetrics {
     hash: Family<HashLabels, Gauge>,
     received: Family<HashLabels, Gauge>,
     successful: Gauge,
@@ -34,7 +34,7 @@ pub(super) struct Meters {
     duration: Histogram,
 }
 
-impl Meters {
+impl RemoteConfigMetrics {
     pub(super) fn new(metrics: &Metrics) -> Self {
         let gauge = |name, help: &str| metrics.single(name, help, Gauge::default);
         let counter = |name, help: &str| metrics.single(name, help, Counter::default);
@@ -73,7 +73,7 @@ impl Meters {
     }
 }
 
-impl Meters {
+impl RemoteConfigMetrics {
     /// Records the duration of a request.
     pub(super) fn answered(&self, after: Duration) {
         self.duration.observe(after.as_secs_f64());
@@ -129,7 +129,7 @@ fn only(family: &Family<HashLabels, Gauge>, hash: &str) {
     family.get_or_create(&HashLabels { hash }).set(1);
 }
 
-impl fmt::Debug for Meters {
+impl fmt::Debug for RemoteConfigMetrics {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Meters")
     }

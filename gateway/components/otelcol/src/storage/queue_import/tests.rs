@@ -76,7 +76,7 @@ fn ctx(folder: &Path) -> ComponentContext {
 }
 
 async fn import(ctx: &ComponentContext, folder: &Path, to: &RecordingOutput) {
-    let unsent = Unsent {
+    let unsent = QueueImporter {
         ctx,
         to,
         folder: Some(folder),
@@ -115,7 +115,7 @@ fn reads_the_old_format() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("queue");
     std::fs::write(&path, unpack(OLD)).unwrap();
-    let queue = Queue::open(&path).unwrap();
+    let queue = PersistentQueue::open(&path).unwrap();
     // In-flight requests come first. Request 5 was sent but is still listed.
     assert_eq!(queue.requests, [1, 3, 4, 5, 6]);
     let found = queue
@@ -135,11 +135,11 @@ fn corrupt_files_fail_cleanly() {
     let whole = unpack(NEW);
     for cut in [0, 10, 4096, 9000, 40_000] {
         std::fs::write(&path, &whole[..cut]).unwrap();
-        let read = |queue: Queue| {
+        let read = |queue: PersistentQueue| {
             let mut requests = queue.requests.iter();
             requests.try_for_each(|at| queue.request(*at).map(drop))
         };
-        let error = Queue::open(&path).and_then(read).unwrap_err();
+        let error = PersistentQueue::open(&path).and_then(read).unwrap_err();
         assert!(!error.to_string().is_empty(), "{cut}");
     }
     // No single corrupt byte may cause a panic or a hang.
@@ -147,7 +147,7 @@ fn corrupt_files_fail_cleanly() {
         let mut bytes = whole.clone();
         bytes[at] ^= 0xFF;
         std::fs::write(&path, &bytes).unwrap();
-        if let Ok(queue) = Queue::open(&path) {
+        if let Ok(queue) = PersistentQueue::open(&path) {
             for number in queue.requests.iter().take(5) {
                 let _ = queue.request(*number);
             }

@@ -3,24 +3,24 @@
 
 use std::time::Duration;
 
-use crate::tenant::Tenant as TenantBlock;
+use crate::tenant::TenantBlock;
 use bytes::Bytes;
 use engine::{
     batch::{Batch, Codec, MemoryBudget, Refusal, Signal, Tenant, offload},
     delivery::{Accepted, Intake},
     graph::{ComponentContext, ComponentError, Fanout},
-    net::{answer, body::Pace, share::Share},
+    net::{body::PacedBodyReader, reservation::RequestReservation, response},
 };
 use http::{HeaderMap, HeaderValue, header::CONTENT_ENCODING};
 use hyper::body::Incoming;
 
-use crate::{blocks::http_server::HttpServer, identity::Identification};
+use crate::{blocks::http_server::HttpServer, identity::ClientIdentifier};
 
 /// An entrance for data of one signal.
 #[derive(Debug)]
 pub struct PushIngest {
     signal: Signal,
-    identification: Identification,
+    identification: ClientIdentifier,
     intake: Intake,
     outputs: Fanout,
     memory: MemoryBudget,
@@ -54,7 +54,7 @@ impl PushIngest {
     /// Authenticates a request and returns its tenant.
     ///
     /// # Errors
-    /// As [`Identification::identify_headers`].
+    /// As [`ClientIdentifier::identify_headers`].
     pub async fn tenant(&self, headers: &HeaderMap) -> Result<Tenant, Refusal> {
         match self.identification.identify_headers(headers).await {
             Ok(sender) => Ok(sender.tenant),
@@ -63,21 +63,25 @@ impl PushIngest {
     }
 
     /// Returns the body with its read timeout, and an empty memory reservation for the tenant.
-    pub fn open(&self, tenant: &Tenant, body: Incoming) -> (Pace<Incoming>, Share) {
-        let share = Share::for_tenant(self.memory.clone(), tenant);
-        (Pace::new(body, self.read_timeout), share)
+    pub fn open(
+        &self,
+        tenant: &Tenant,
+        body: Incoming,
+    ) -> (PacedBodyReader<Incoming>, RequestReservation) {
+        let share = RequestReservation::for_tenant(self.memory.clone(), tenant);
+        (PacedBodyReader::new(body, self.read_timeout), share)
     }
 
     /// Reads a body of at most `bytes_max` bytes.
     ///
     /// # Errors
-    /// As [`Share::read_body`].
+    /// As [`RequestReservation::read_body`].
     pub async fn read(
         &self,
         tenant: &Tenant,
         body: Incoming,
         bytes_max: u64,
-    ) -> Result<(Bytes, Share), Refusal> {
+    ) -> Result<(Bytes, RequestReservation), Refusal> {
         let (mut pace, mut share) = self.open(tenant, body);
         let body = share.read_body(&mut pace, bytes_max).await?;
         Ok((body, share))
@@ -93,7 +97,7 @@ impl PushIngest {
         headers: &HeaderMap,
         body: Incoming,
         bytes_max: u64,
-    ) -> Result<(Bytes, Share), Refusal> {
+    ) -> Result<(Bytes, RequestReservation), Refusal> {
         let (body, mut share) = self.read(tenant, body, bytes_max).await?;
         let encoding = headers.get(CONTENT_ENCODING);
         let encoding = encoding.map_or(&b""[..], HeaderValue::as_bytes);
@@ -101,7 +105,8 @@ impl PushIngest {
             return Ok((body, share));
         }
         let (inflated, share) = offload(body.len(), move || {
-            let inflated = Codec::Gzip.inflate(&body, bytes_max, &mut |bytes| share.take(bytes));
+            let inflated =
+                Codec::Gzip.inflate(&body, bytes_max, &mut |bytes| share.try_grow(bytes));
             (inflated.map_err(|error| share.undo(&error)), share)
         })
         .await
@@ -115,7 +120,7 @@ impl PushIngest {
     /// If it is refused, or not durable in time.
     pub async fn submit(&self, batch: Batch) -> Result<Accepted, Refusal> {
         let submitted = self.intake.submit(&self.outputs, batch);
-        answer::within(self.write_timeout, submitted).await
+        response::within(self.write_timeout, submitted).await
     }
 
     /// Counts a refusal of one item, or of a request whose items are not known.

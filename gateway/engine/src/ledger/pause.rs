@@ -68,7 +68,7 @@ pub enum PauseError {
 
 /// The current pauses and their file.
 #[derive(Debug, Default)]
-pub(super) struct Halts {
+pub(super) struct PauseStore {
     halted: watch::Sender<Halted>,
     /// Unset when the configuration is only validated.
     file: OnceLock<PathBuf>,
@@ -76,7 +76,7 @@ pub(super) struct Halts {
     turn: Mutex<()>,
 }
 
-impl Halts {
+impl PauseStore {
     fn take_turn(&self) -> MutexGuard<'_, ()> {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }

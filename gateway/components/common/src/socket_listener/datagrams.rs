@@ -9,8 +9,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Datagrams, Service, forward};
-use crate::outlet::Outlet;
+use super::{DatagramParser, LineProtocol, forward};
+use crate::source_output::SourceOutput;
 
 /// The most lines that are forwarded in one batch.
 const BATCH_LINES: usize = 1000;
@@ -21,9 +21,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Backoff after a failed receive.
 const PAUSE: Duration = Duration::from_millis(100);
 
-pub(super) async fn listen<S: Service>(
+pub(super) async fn listen<S: LineProtocol>(
     service: &S,
-    mut datagrams: impl Datagrams,
+    mut datagrams: impl DatagramParser,
     socket: &Listener,
     stop: &CancellationToken,
 ) {
@@ -66,7 +66,7 @@ pub(super) async fn listen<S: Service>(
 }
 
 async fn receive_batch(
-    datagrams: &mut impl Datagrams,
+    datagrams: &mut impl DatagramParser,
     received: io::Result<(usize, SocketAddr)>,
     buffer: &[u8],
 ) {
@@ -105,7 +105,7 @@ impl KernelDropCounter {
     }
 
     /// Waits for the next check, and counts the datagrams dropped since the previous one.
-    async fn count(&mut self, outlet: &Outlet) {
+    async fn count(&mut self, outlet: &SourceOutput) {
         self.look.tick().await;
         if let Some(lost) = self.socket.as_deref().and_then(lost) {
             let new = lost.saturating_sub(self.known);

@@ -12,7 +12,7 @@ use engine::{batch::Labels, boxed};
 use tail::ReadPosition;
 use xxhash_rust::xxh64::xxh64;
 
-use crate::positions::{Position, Positions};
+use crate::positions::{PositionStore, TargetPosition};
 
 /// Number of removed files and paths whose positions are retained, in case discovery lost them
 /// temporarily.
@@ -29,21 +29,21 @@ const FILE: u64 = 1;
 
 /// Identifies a tailer. A path with several label sets is read once per set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) struct Key {
+pub(super) struct TailerKey {
     pub(super) path: String,
     pub(super) rank: u32,
 }
 
 /// The file positions of a component.
 pub struct FilePositions {
-    positions: Positions<5>,
+    positions: PositionStore<5>,
     /// The positions that existed at startup.
     before: HashMap<u64, [u64; 5]>,
     /// The keys of positions migrated from the older key format.
     taken_over: Mutex<HashSet<u64>>,
 }
 
-impl Key {
+impl TailerKey {
     fn number(&self) -> u64 {
         let text = match self.rank {
             0 => self.path.clone(),
@@ -72,7 +72,7 @@ impl FilePositions {
     #[boxed]
     pub async fn open(log: &wal::Wal, component: &str) -> Result<Self, wal::Error> {
         let names = ["time", "file", "offset", "text", "line"];
-        let positions = Positions::open(log, component, names).await?;
+        let positions = PositionStore::open(log, component, names).await?;
         let mut before = HashMap::new();
         positions.retain(|key, numbers| {
             before.insert(key, numbers);
@@ -93,7 +93,11 @@ impl FilePositions {
 
     /// Returns a tailer's position. Older versions keyed it by path and labels, so that key is
     /// migrated.
-    pub(super) fn of(&self, key: &Key, labels: &Labels) -> Result<Position<5>, wal::Error> {
+    pub(super) fn of(
+        &self,
+        key: &TailerKey,
+        labels: &Labels,
+    ) -> Result<TargetPosition<5>, wal::Error> {
         let position = self.positions.of(key.number())?;
         let old = xxh64(format!("{}\0{labels}", key.path).as_bytes(), 0).max(1);
         if position.get().is_none()
@@ -109,7 +113,7 @@ impl FilePositions {
     }
 
     /// Decodes a position. Returns `None` if no file was opened for it.
-    pub fn at(position: &Position<5>) -> Option<ReadPosition> {
+    pub fn at(position: &TargetPosition<5>) -> Option<ReadPosition> {
         position.get().map(place).filter(|place| place.file != 0)
     }
 
@@ -125,8 +129,8 @@ impl FilePositions {
     }
 
     /// Evicts obsolete positions, keeping those of `keys`.
-    pub(super) fn forget<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
-        let mut there: HashSet<u64> = keys.map(Key::number).collect();
+    pub(super) fn forget<'a>(&self, keys: impl Iterator<Item = &'a TailerKey>) {
+        let mut there: HashSet<u64> = keys.map(TailerKey::number).collect();
         there.extend([FIRST_RUN, LAST_SEARCH]);
         let taken_over = self.taken_over.lock();
         let taken_over =

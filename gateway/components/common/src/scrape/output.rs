@@ -15,13 +15,13 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Forwards scraped data with retries, since no client can resend it.
 #[derive(Debug)]
-pub struct Outlet {
+pub struct ScrapeOutput {
     intake: Intake,
     fanout: Fanout,
     memory: MemoryBudget,
 }
 
-impl Outlet {
+impl ScrapeOutput {
     /// Creates the outlet of a component.
     pub fn new(ctx: &ComponentContext, fanout: Fanout) -> Self {
         Self {

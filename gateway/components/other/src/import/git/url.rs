@@ -7,23 +7,23 @@ use syntax::Secret;
 
 /// The location of a repository. Displayed without the password.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Place {
+pub(super) enum RepositoryUrl {
     /// A local path.
     Here(PathBuf),
     /// An HTTP or HTTPS URL, with the credentials it contained, if any.
-    Web(String, Option<Account>),
+    Web(String, Option<GitCredentials>),
     /// A remote repository, accessed with the `ssh` binary.
     Ssh(Box<Url>),
 }
 
 /// Basic authentication credentials.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Account {
+pub(super) struct GitCredentials {
     pub(super) username: String,
     pub(super) password: Secret,
 }
 
-impl Place {
+impl RepositoryUrl {
     /// Parses a repository address the way Git does.
     ///
     /// # Errors
@@ -44,7 +44,7 @@ impl Place {
             gix::url::parse(text).map_err(|_| "is not a valid repository address".to_owned())?;
         match &url.scheme {
             Scheme::Http | Scheme::Https => {
-                let account = url.user().map(|name| Account {
+                let account = url.user().map(|name| GitCredentials {
                     username: name.to_owned(),
                     password: Secret::new(url.password().unwrap_or_default()),
                 });
@@ -74,7 +74,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for RepositoryUrl {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Here(path) => path.display().fmt(formatter),
@@ -106,15 +106,15 @@ mod tests {
             ("ssh://-oProxyCommand=x/a", "none"),
             ("", "none"),
         ] {
-            let found = match Place::of(text) {
+            let found = match RepositoryUrl::of(text) {
                 Err(_) => "none".to_owned(),
-                Ok(Place::Here(path)) => format!("here {}", path.display()),
-                Ok(Place::Web(url, None)) => format!("web {url}"),
-                Ok(Place::Web(url, Some(account))) => {
+                Ok(RepositoryUrl::Here(path)) => format!("here {}", path.display()),
+                Ok(RepositoryUrl::Web(url, None)) => format!("web {url}"),
+                Ok(RepositoryUrl::Web(url, Some(account))) => {
                     let password = account.password.expose();
                     format!("web {url} as {}:{password}", account.username)
                 }
-                Ok(Place::Ssh(url)) => format!(
+                Ok(RepositoryUrl::Ssh(url)) => format!(
                     "ssh {}@{} {} {}",
                     url.user().unwrap_or_default(),
                     url.host().unwrap(),
@@ -124,7 +124,7 @@ mod tests {
             };
             assert_eq!(found, expected, "{text}");
         }
-        let place = Place::of("https://me:hunter2@host/a").unwrap();
+        let place = RepositoryUrl::of("https://me:hunter2@host/a").unwrap();
         assert!(!format!("{place} {place:?}").contains("hunter2"));
     }
 }

@@ -16,13 +16,13 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Forwards Corten's own telemetry to its receivers.
 #[derive(Debug)]
-pub(super) struct Own {
+pub(super) struct SelfTelemetryForwarder {
     id: Arc<str>,
     intake: Intake,
     to: Fanout,
 }
 
-impl Own {
+impl SelfTelemetryForwarder {
     /// Creates a forwarder for the block that `ctx` belongs to.
     pub(super) fn new(ctx: &ComponentContext, to: Fanout) -> Self {
         Self {

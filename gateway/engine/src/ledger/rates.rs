@@ -16,7 +16,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 
 /// A delivery rate.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Speed {
+pub struct DeliveryRate {
     /// Items per second.
     pub items: f64,
     /// Stored bytes per second.
@@ -36,7 +36,7 @@ pub(super) struct DeliveryRates(Mutex<HashMap<QueueLabels, VecDeque<(Instant, De
 
 impl DeliveryRates {
     /// Records a sample; call it every [`INTERVAL`]. Destinations that are not listed are removed.
-    pub(super) fn look(&self, now: Instant, delivered: Vec<(QueueLabels, DeliveredTotals)>) {
+    pub(super) fn observe(&self, now: Instant, delivered: Vec<(QueueLabels, DeliveredTotals)>) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut before = std::mem::take(&mut *known);
         for (labels, delivered) in delivered {
@@ -59,16 +59,16 @@ impl DeliveryRates {
         now: Instant,
         labels: &QueueLabels,
         delivered: DeliveredTotals,
-    ) -> Speed {
+    ) -> DeliveryRate {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let first = known.get(labels).and_then(|looks| looks.front());
         let Some((at, before)) = first else {
-            return Speed::default();
+            return DeliveryRate::default();
         };
         // A shorter interval would overstate the rate of a new destination.
         let seconds = now.duration_since(*at).max(INTERVAL).as_secs_f64();
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
-        Speed {
+        DeliveryRate {
             items: rate(delivered.items, before.items),
             bytes: rate(delivered.bytes, before.bytes),
         }
@@ -96,11 +96,11 @@ mod tests {
         for second in (0..=185).step_by(5) {
             let now = begun + Duration::from_secs(second);
             seen.push(speeds.of(now, &labels, at(second)).items.round());
-            speeds.look(now, vec![(labels.clone(), at(second))]);
+            speeds.observe(now, vec![(labels.clone(), at(second))]);
         }
         assert_eq!((seen[0], seen[1], seen[24]), (0.0, 10.0, 10.0));
         assert_eq!((seen[30], seen[37]), (5.0, 0.0));
-        speeds.look(begun, Vec::new());
-        assert_eq!(speeds.of(begun, &labels, at(9)), Speed::default());
+        speeds.observe(begun, Vec::new());
+        assert_eq!(speeds.of(begun, &labels, at(9)), DeliveryRate::default());
     }
 }

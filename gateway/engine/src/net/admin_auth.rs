@@ -1,7 +1,7 @@
 //! TLS and authentication settings of the admin server.
 //!
 //! Until the first configuration is loaded, its requirements are unknown, so only probes are
-//! allowed. After that, the `http` block sets them through a [`Hold`], and they are cleared when
+//! allowed. After that, the `http` block sets them through a [`AdminAuthHandle`], and they are cleared when
 //! the last hold is dropped. A reload creates the new hold before it drops the old one, so
 //! authentication stays enforced.
 
@@ -16,7 +16,7 @@ use http::{HeaderMap, header::AUTHORIZATION};
 use percent_encoding::percent_decode_str;
 use sha2::{Digest, Sha256};
 
-use super::tls::{Encryption, ServerTls};
+use super::tls::{ServerTls, ServerTlsHandle};
 
 /// The paths that are allowed before the first configuration is loaded.
 const PROBES: [&str; 2] = ["/-/ready", "/-/healthy"];
@@ -29,8 +29,8 @@ pub struct AdminAuth {
 
 #[derive(Debug, Default)]
 struct AdminAuthState {
-    encryption: Encryption,
-    lock: ArcSwapOption<Lock>,
+    encryption: ServerTlsHandle,
+    lock: ArcSwapOption<AdminCredentials>,
     /// Whether a configuration has been loaded.
     configured: AtomicBool,
     holders: Mutex<HandleCount>,
@@ -56,15 +56,15 @@ pub enum AuthDecision {
 
 impl AdminAuth {
     /// The TLS settings for the admin server.
-    pub fn encryption(&self) -> Encryption {
+    pub fn encryption(&self) -> ServerTlsHandle {
         self.shared.encryption.clone()
     }
 
-    /// Returns a handle for changing the settings. They stay unchanged until [`Hold::apply`] is
+    /// Returns a handle for changing the settings. They stay unchanged until [`AdminAuthHandle::apply`] is
     /// called.
-    pub fn hold(&self) -> Hold {
+    pub fn hold(&self) -> AdminAuthHandle {
         self.shared.holders().count += 1;
-        Hold {
+        AdminAuthHandle {
             shared: self.shared.clone(),
         }
     }
@@ -111,13 +111,13 @@ impl AdminAuth {
 
 /// A handle for changing the settings.
 #[derive(Debug)]
-pub struct Hold {
+pub struct AdminAuthHandle {
     shared: Arc<AdminAuthState>,
 }
 
-impl Hold {
+impl AdminAuthHandle {
     /// Applies new TLS and authentication settings.
-    pub fn apply(&self, tls: Option<Arc<ServerTls>>, lock: Option<Arc<Lock>>) {
+    pub fn apply(&self, tls: Option<Arc<ServerTls>>, lock: Option<Arc<AdminCredentials>>) {
         let holders = self.shared.holders();
         if !holders.sealed {
             self.shared.set(tls, lock);
@@ -125,7 +125,7 @@ impl Hold {
     }
 }
 
-impl Drop for Hold {
+impl Drop for AdminAuthHandle {
     fn drop(&mut self) {
         let mut holders = self.shared.holders();
         holders.count -= 1;
@@ -136,7 +136,7 @@ impl Drop for Hold {
 }
 
 impl AdminAuthState {
-    fn set(&self, tls: Option<Arc<ServerTls>>, lock: Option<Arc<Lock>>) {
+    fn set(&self, tls: Option<Arc<ServerTls>>, lock: Option<Arc<AdminCredentials>>) {
         self.encryption.set(tls);
         self.lock.store(lock);
     }
@@ -148,14 +148,14 @@ impl AdminAuthState {
 
 /// A user name and password, and the paths that require them.
 #[derive(Debug)]
-pub struct Lock {
+pub struct AdminCredentials {
     username: [u8; 32],
     password: [u8; 32],
     paths: Vec<String>,
     covers_paths: bool,
 }
 
-impl Lock {
+impl AdminCredentials {
     /// Requires the credentials for paths with one of the given prefixes, or for all other paths if
     /// `covers_paths` is false.
     pub fn new(username: &str, password: &str, paths: Vec<String>, covers_paths: bool) -> Self {
@@ -216,9 +216,14 @@ mod tests {
         HeaderMap::from_iter([(AUTHORIZATION, value)])
     }
 
-    fn lock(paths: &[&str], covers_paths: bool) -> Option<Arc<Lock>> {
+    fn lock(paths: &[&str], covers_paths: bool) -> Option<Arc<AdminCredentials>> {
         let paths = paths.iter().map(|path| (*path).to_owned()).collect();
-        Some(Arc::new(Lock::new("ann", "secret", paths, covers_paths)))
+        Some(Arc::new(AdminCredentials::new(
+            "ann",
+            "secret",
+            paths,
+            covers_paths,
+        )))
     }
 
     #[test]

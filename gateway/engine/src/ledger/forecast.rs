@@ -74,7 +74,7 @@ pub(super) fn bounds(limits: &wal::QueueLimits) -> [Option<f64>; 4] {
 
 impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
     /// Records a sample and returns the growth per second, which is zero after the first sample.
-    pub fn look(&self, queue: &K, amounts: Amounts) -> Amounts {
+    pub fn observe(&self, queue: &K, amounts: Amounts) -> Amounts {
         let now = Instant::now();
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(seen) = seen.get_mut(queue) else {
@@ -146,12 +146,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn growth_is_the_smoothed_net_rate() {
         let outlook = FillForecast::default();
-        assert_eq!(outlook.look(&"a", [100.0, 1.0, 1.0, 0.0]), [0.0; 4]);
+        assert_eq!(outlook.observe(&"a", [100.0, 1.0, 1.0, 0.0]), [0.0; 4]);
         tokio::time::sleep(Duration::from_secs(10)).await;
-        let growth = outlook.look(&"a", [1100.0, 1.0, 0.0, 10.0]);
+        let growth = outlook.observe(&"a", [1100.0, 1.0, 0.0, 10.0]);
         assert_eq!(growth, [100.0, 0.0, -0.1, 1.0]);
         assert_eq!(
-            outlook.look(&"a", [9e9; 4]),
+            outlook.observe(&"a", [9e9; 4]),
             growth,
             "a sample at the same time is ignored"
         );
@@ -159,12 +159,12 @@ mod tests {
         let mut before = growth[0];
         for _ in 0..20 {
             tokio::time::sleep(Duration::from_secs(15)).await;
-            let growth = outlook.look(&"a", [1100.0, 1.0, 0.0, 0.0]);
+            let growth = outlook.observe(&"a", [1100.0, 1.0, 0.0, 0.0]);
             assert!(growth[0] < before, "{growth:?}");
             before = growth[0];
         }
         assert!(before < 0.1, "{before}");
         outlook.retain(|_| false);
-        assert_eq!(outlook.look(&"a", [1.0; 4]), [0.0; 4]);
+        assert_eq!(outlook.observe(&"a", [1.0; 4]), [0.0; 4]);
     }
 }

@@ -14,7 +14,7 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 
 use super::{super::fail, runner::with_harness};
 use crate::{
-    admin::{Answer, Task, TrialDiagnostic},
+    admin::{TrialDiagnostic, TrialRequest, TrialResult},
     app::trial::{alone, faults},
     commands::write_out,
     graph::{Stability, TestMode, standard_library},
@@ -34,8 +34,8 @@ const FLUSH_WAIT: Duration = Duration::from_secs(61);
 const ITEMS_MAX: usize = 500;
 const CHARACTERS_MAX: usize = 8000;
 
-/// Reads a [`Task`] from standard input, and writes its [`Answer`].
-pub fn rehearse() -> ExitCode {
+/// Reads a [`TrialRequest`] from standard input, and writes its [`TrialResult`].
+pub fn run_trial() -> ExitCode {
     let limit = Rlimit {
         current: Some(MEMORY_BYTES),
         maximum: Some(MEMORY_BYTES),
@@ -48,14 +48,16 @@ pub fn rehearse() -> ExitCode {
                 .read_to_string(&mut text)
                 .map_err(|error| error.to_string())
         })
-        .and_then(|_| serde_json::from_str::<Task>(&text).map_err(|error| error.to_string()))
+        .and_then(|_| {
+            serde_json::from_str::<TrialRequest>(&text).map_err(|error| error.to_string())
+        })
         .map(|task| run_task(&task))
         .and_then(|answer| serde_json::to_string(&answer).map_err(|error| error.to_string()))
         .and_then(|text| write_out(&text));
     answered.map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-fn run_task(task: &Task) -> Answer {
+fn run_task(task: &TrialRequest) -> TrialResult {
     let found = faults(&alone(&task.after)).into_iter();
     let found: Vec<TrialDiagnostic> = found
         .map(|(line, is_error, message)| TrialDiagnostic {
@@ -66,7 +68,7 @@ fn run_task(task: &Task) -> Answer {
         .collect();
     let runs = !task.input.is_empty() && !found.iter().any(|found| found.is_error);
     let outcome = |block: &str| runs.then(|| outcome(task, block));
-    Answer {
+    TrialResult {
         before: outcome(&task.before),
         after: outcome(&task.after),
         found,
@@ -74,7 +76,7 @@ fn run_task(task: &Task) -> Answer {
 }
 
 /// Runs a block on the input and returns its output.
-fn outcome(task: &Task, block: &str) -> Result<Vec<String>, String> {
+fn outcome(task: &TrialRequest, block: &str) -> Result<Vec<String>, String> {
     let test_mode = TestMode {
         part: test_mode::part,
         handle: test_mode::handle,

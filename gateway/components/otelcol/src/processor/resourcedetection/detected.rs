@@ -4,7 +4,7 @@ use protos::edit::Encoded;
 use regex::Regex;
 use serde_json::Value as Json;
 
-use super::toggles::{AttributeCatalog, Toggles};
+use super::toggles::{AttributeCatalog, AttributeToggles};
 
 /// Detected attributes, in order of detection.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -85,7 +85,7 @@ impl DetectedAttributes {
     }
 
     /// Removes the disabled attributes.
-    pub(super) fn only<C: AttributeCatalog>(mut self, toggles: &Toggles<C>) -> Self {
+    pub(super) fn only<C: AttributeCatalog>(mut self, toggles: &AttributeToggles<C>) -> Self {
         self.attributes.retain(|(name, _)| toggles.has(name));
         self
     }

@@ -6,7 +6,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::rows::text;
-use crate::page::Page;
+use crate::page::ExpositionWriter;
 
 /// The last response, and when it was requested.
 #[derive(Clone, Debug, Default)]
@@ -27,7 +27,7 @@ impl ClusterInfo {
     }
 
     /// Records a response, or a failure if `None`.
-    pub(super) fn take(&mut self, answer: Option<Value>) {
+    pub(super) fn update(&mut self, answer: Option<Value>) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = Some(now.unwrap_or_default().as_secs_f64().floor());
         self.asked = Some(Instant::now());
@@ -44,7 +44,7 @@ impl ClusterInfo {
         name.unwrap_or("unknown_cluster")
     }
 
-    pub(super) fn write(&self, url: &str, page: &mut Page) {
+    pub(super) fn write(&self, url: &str, page: &mut ExpositionWriter) {
         let labels = [("url", url)];
         if let Some(answer) = &self.answer {
             let labels = [
