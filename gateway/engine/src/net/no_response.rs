@@ -46,7 +46,7 @@ pub enum NoResponseError {
     #[error("failed to read the response body: {}", sentence(.0))]
     Body(#[source] Arc<hyper::Error>),
     /// The backend did not respond in time.
-    #[error("{authority} did not answer within {limit:?}")]
+    #[error("{authority} did not respond within {limit:?}")]
     Timeout { authority: String, limit: Duration },
     /// The runtime stopped while a connection was being opened.
     #[error("the process is shutting down")]
