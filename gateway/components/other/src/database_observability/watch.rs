@@ -342,6 +342,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use collectors::{ConnectError, observability::ObserveError};
+
     use super::*;
 
     /// An observer that collects nothing.
@@ -349,8 +351,8 @@ mod tests {
     struct Toy;
 
     impl Observer for Toy {
-        async fn identify(&self) -> Result<Identity, String> {
-            Err("nobody is there".to_owned())
+        async fn identify(&self) -> Result<Identity, ObserveError> {
+            Err(ConnectError::Timeout.into())
         }
 
         async fn run(&self, _: &Identity, _: EventSender) {}
