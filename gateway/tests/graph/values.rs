@@ -209,3 +209,59 @@ async fn vault_requests_use_the_login_token() {
     assert!(found.contains("403 Forbidden permission denied"), "{found}");
     assert!(check(&vault(whole, "")).contains("needs one auth block"));
 }
+
+#[tokio::test]
+async fn vault_token_is_renewed_and_replaced_only_when_denied() {
+    let counters: Arc<[AtomicU64; 3]> = Arc::default();
+    let served = counters.clone();
+    let address = serve(move |request: &ReceivedRequest| {
+        let [logins, renewals, reads] = &*served;
+        // The first token is renewed after six seconds, and is then revoked.
+        let lease = |seconds: u64| {
+            let token = logins.load(Ordering::SeqCst);
+            format!(
+                r#"{{"auth":{{"client_token":"t{token}","lease_duration":{seconds},"renewable":true}}}}"#
+            )
+        };
+        let is_revoked = renewals.load(Ordering::SeqCst) > 0;
+        let (status, body) = match request.path.as_str() {
+            "/v1/auth/approle/login" => {
+                logins.fetch_add(1, Ordering::SeqCst);
+                (200, lease(if is_revoked { 3600 } else { 9 }))
+            }
+            "/v1/auth/token/renew-self" => {
+                renewals.fetch_add(1, Ordering::SeqCst);
+                (200, lease(3600))
+            }
+            _ if is_revoked && request.header("x-vault-token") == "t1" => (403, "{}".to_owned()),
+            _ => {
+                reads.fetch_add(1, Ordering::SeqCst);
+                (200, r#"{"data":{"data":{"user":"me"}}}"#.to_owned())
+            }
+        };
+        (status, Vec::new(), body.into())
+    });
+    let configuration = format!(
+        "remote.vault \"renewed\" {{
+            server           = \"http://{address}\"
+            path             = \"kv/loki\"
+            reread_frequency = \"100ms\"
+            auth.approle {{
+                role_id = \"corten\"
+                secret  = \"once\"
+            }}
+        }}"
+    );
+    let engine = engine();
+    load(&engine, &configuration).await;
+    let counts = || {
+        counters
+            .each_ref()
+            .map(|count| count.load(Ordering::SeqCst))
+    };
+    eventually(async || counts()[0] == 2).await;
+    let reads = counts()[2];
+    eventually(async || counts()[2] >= reads + 3).await;
+    assert_eq!(counts()[..2], [2, 1], "logins and renewals");
+    engine.stop().await;
+}

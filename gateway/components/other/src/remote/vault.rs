@@ -1,7 +1,12 @@
 //! Exposes a HashiCorp Vault secret to other components.
 //!
-//! The secret is read from a KV version 2 secrets engine. As in Vault's own clients, the
-//! `VAULT_CACERT` environment variable sets the CA file.
+//! The secret is read from a KV version 2 secrets engine. The component logs in once and renews
+//! its token. It logs in again when the token has expired or Vault denies access.
+//!
+//! As in Vault's own clients, these environment variables configure the connection: `VAULT_CACERT`,
+//! `VAULT_CACERT_BYTES`, `VAULT_CAPATH`, `VAULT_CLIENT_CERT`, `VAULT_CLIENT_KEY`,
+//! `VAULT_TLS_SERVER_NAME`, `VAULT_SKIP_VERIFY`, `VAULT_NAMESPACE`, `VAULT_PROXY_ADDR`,
+//! `VAULT_HTTP_PROXY`, `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`.
 //!
 //! ```alloy
 //! remote.vault "credentials" {
@@ -16,22 +21,27 @@
 //! ```
 
 mod auth;
+mod environment;
+mod lease;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use auth::Auth;
+use arc_swap::ArcSwapOption;
+use auth::{Auth, Login};
 use bytes::Bytes;
 use common::{
     ArgumentError,
     blocks::{
-        http_client::{HttpClient, HttpClientArguments, TlsConfig, url},
+        http_client::{HttpClient, url},
         polled_url::polls,
     },
 };
 use engine::graph::{self, ComponentContext, ComponentError};
-use http::{HeaderName, HeaderValue, Method, Request, Response, Uri};
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use lease::Lease;
 use serde_json::Value as Json;
 use syntax::Secret;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::Kept;
@@ -49,7 +59,7 @@ pub struct Arguments {
     /// The name of the secret. If unset, `path` must end with the name.
     #[attr(default)]
     key: String,
-    /// The Vault Enterprise namespace.
+    /// The Vault Enterprise namespace. Defaults to the environment variable `VAULT_NAMESPACE`.
     #[attr(default)]
     namespace: String,
     /// The mount path of the secrets engine.
@@ -142,6 +152,25 @@ pub struct Component {
     arguments: Arguments,
     client: HttpClient,
     data: Kept<Data>,
+    namespace: String,
+    /// Reused for every read, because a secret ID or wrapping token may be valid only once.
+    login: ArcSwapOption<Login>,
+    login_changed: Notify,
+}
+
+/// Why a request to Vault failed.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("{path} returned {status} {errors}")]
+    Status {
+        path: String,
+        status: StatusCode,
+        errors: String,
+    },
+    #[error("the response from {0} is not valid JSON")]
+    InvalidJson(String),
+    #[error("{0}")]
+    Transport(ComponentError),
 }
 
 impl graph::Component for Component {
@@ -149,19 +178,18 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let authorities = std::env::var("VAULT_CACERT").unwrap_or_default();
-        let tls = TlsConfig {
-            ca_file: authorities,
-            ..TlsConfig::default()
-        };
-        let client = HttpClientArguments {
-            tls_config: Some(tls).filter(|tls| !tls.ca_file.is_empty()),
-            ..HttpClientArguments::default()
+        let variable = |name: &str| std::env::var(name).unwrap_or_default();
+        let namespace = match arguments.namespace.as_str() {
+            "" => variable("VAULT_NAMESPACE"),
+            namespace => namespace.to_owned(),
         };
         Ok(Self {
-            client: HttpClient::new(&client)?,
+            client: HttpClient::new(&environment::http_client(variable)?)?,
             arguments,
             data: Kept::new(ctx),
+            namespace,
+            login: ArcSwapOption::empty(),
+            login_changed: Notify::new(),
         })
     }
 
@@ -177,9 +205,10 @@ impl graph::Component for Component {
             return Ok(());
         }
         let (polls, exports) = (polls(frequency), || self.exports());
-        self.data
-            .follow(polls, &stop, || self.read(), exports)
-            .await;
+        tokio::select! {
+            () = self.data.follow(polls, &stop, || self.read(), exports) => {}
+            () = self.keep_token_renewed() => {}
+        }
         Ok(())
     }
 }
@@ -192,14 +221,66 @@ impl graph::Fetch for Component {
 }
 
 impl Component {
-    /// Logs in and reads the secret.
-    async fn read(&self) -> Result<Data, ComponentError> {
-        let mut token = Secret::default();
-        for auth in &self.arguments.auth {
-            token = auth.token(self).await?;
+    /// Logs in, and stores the token for later reads.
+    async fn log_in(&self) -> Result<Arc<Login>, ComponentError> {
+        let auth = self.arguments.auth.first().ok_or("no auth block is set")?;
+        let login = Arc::new(auth.log_in(self).await?);
+        self.login.store(Some(login.clone()));
+        self.login_changed.notify_one();
+        Ok(login)
+    }
+
+    /// Renews the current token before it expires. Never returns.
+    async fn keep_token_renewed(&self) {
+        loop {
+            let login = self.login.load_full();
+            let delay = login
+                .as_ref()
+                .and_then(|login| login.lease?.renewal_delay());
+            let Some((login, delay)) = login.zip(delay) else {
+                self.login_changed.notified().await;
+                continue;
+            };
+            let changed = tokio::time::timeout(delay, self.login_changed.notified());
+            if changed.await.is_ok() {
+                continue;
+            }
+            let renewal = self.request(Method::PUT, "auth/token/renew-self", &login.token, None);
+            match renewal.await {
+                Ok(response) => {
+                    let renewed = Login {
+                        token: login.token.clone(),
+                        lease: Lease::from_response(&response),
+                    };
+                    // A read may have logged in again in the meantime.
+                    self.login
+                        .compare_and_swap(&Some(login), Some(Arc::new(renewed)));
+                }
+                Err(error) => tracing::warn!("failed to renew the Vault token: {error}"),
+            }
         }
+    }
+
+    /// Requests the secret with the current token, or with a new one if that has become invalid.
+    async fn request_secret(&self, path: &str) -> Result<Json, ComponentError> {
+        let is_valid = |login: &Arc<Login>| !login.lease.is_some_and(|lease| lease.has_expired());
+        if let Some(login) = self.login.load_full().filter(is_valid) {
+            match self.request(Method::GET, path, &login.token, None).await {
+                Err(RequestError::Status {
+                    status: StatusCode::FORBIDDEN,
+                    ..
+                }) => {}
+                response => return Ok(response?),
+            }
+        }
+        let login = self.log_in().await?;
+        Ok(self.request(Method::GET, path, &login.token, None).await?)
+    }
+
+    /// Reads the secret's string values.
+    async fn read(&self) -> Result<Data, ComponentError> {
         let place = self.arguments.place()?;
-        let answer = self.ask(Method::GET, &place, &token, None).await?;
+        let answer = self.request_secret(&place).await?;
         let Some(data) = answer["data"]["data"].as_object() else {
             return Err(format!(
                 "{place} has no data: check that the secrets engine is KV version 2"
@@ -217,40 +298,38 @@ impl Component {
     }
 
     /// Sends a request to a path under `/v1`, retrying transient failures.
-    async fn ask(
+    async fn request(
         &self,
         method: Method,
         path: &str,
         token: &Secret,
         body: Option<&Json>,
-    ) -> Result<Json, String> {
+    ) -> Result<Json, RequestError> {
         let options = &self.arguments.client_options;
-        let mut pause = options.min_retry_wait;
+        let mut backoff = options.min_retry_wait;
         let mut retries = options.max_retries;
         loop {
-            let asked = self.ask_once(method.clone(), path, token, body).await;
-            let why = match asked {
-                Ok(answer) if answer.status().is_success() => {
-                    let answer = serde_json::from_slice(answer.body());
-                    return answer
-                        .map_err(|_| format!("the response from {path} is not valid JSON"));
+            let error = match self.send(method.clone(), path, token, body).await {
+                Ok(response) if response.status().is_success() => {
+                    return serde_json::from_slice(response.body())
+                        .map_err(|_| RequestError::InvalidJson(path.to_owned()));
                 }
-                Ok(answer) if answer.status().is_server_error() => {
-                    format!("{path} returned {}", answer.status())
+                Ok(response) if response.status().is_server_error() => {
+                    status_error(path, &response)
                 }
-                Ok(answer) => return Err(refusal(path, &answer)),
-                Err(error) => error.to_string(),
+                Ok(response) => return Err(status_error(path, &response)),
+                Err(error) => RequestError::Transport(error),
             };
             if retries == 0 {
-                return Err(why);
+                return Err(error);
             }
             retries -= 1;
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(options.max_retry_wait);
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(options.max_retry_wait);
         }
     }
 
-    async fn ask_once(
+    async fn send(
         &self,
         method: Method,
         path: &str,
@@ -265,10 +344,7 @@ impl Component {
             Request::new(body.map_or_else(Bytes::new, |body| body.to_string().into()));
         *request.method_mut() = method;
         *request.uri_mut() = place;
-        for (name, value) in [
-            (TOKEN, token.expose()),
-            (NAMESPACE, &self.arguments.namespace),
-        ] {
+        for (name, value) in [(TOKEN, token.expose()), (NAMESPACE, &self.namespace)] {
             if !value.is_empty() {
                 let mut value = HeaderValue::from_str(value.trim())
                     .map_err(|_| format!("the value of {name} is not a valid HTTP header value"))?;
@@ -284,10 +360,14 @@ impl Component {
     }
 }
 
-/// Formats Vault's error response.
-fn refusal(path: &str, answer: &Response<Bytes>) -> String {
-    let said: Json = serde_json::from_slice(answer.body()).unwrap_or_default();
-    let errors = said["errors"].as_array().into_iter().flatten();
+/// Reads Vault's error response.
+fn status_error(path: &str, response: &Response<Bytes>) -> RequestError {
+    let body: Json = serde_json::from_slice(response.body()).unwrap_or_default();
+    let errors = body["errors"].as_array().into_iter().flatten();
     let errors: Vec<&str> = errors.filter_map(Json::as_str).collect();
-    format!("{path} returned {} {}", answer.status(), errors.join("; "))
+    RequestError::Status {
+        path: path.to_owned(),
+        status: response.status(),
+        errors: errors.join("; "),
+    }
 }

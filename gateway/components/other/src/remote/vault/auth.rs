@@ -2,11 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use engine::graph::ComponentError;
 use http::Method;
 use serde_json::json;
 use syntax::Secret;
 
-use super::Component;
+use super::{Component, lease::Lease};
+
+/// A client token and its lifetime.
+#[derive(Debug)]
+pub(super) struct Login {
+    pub(super) token: Secret,
+    /// `None` if the token does not expire, or was configured directly.
+    pub(super) lease: Option<Lease>,
+}
 
 /// An authentication method.
 #[derive(syntax::BlockEnum, Clone, Debug, PartialEq)]
@@ -117,13 +126,18 @@ impl Auth {
     ///
     /// # Errors
     /// Fails if the login fails or returns no token.
-    pub(super) async fn token(&self, vault: &Component) -> Result<Secret, String> {
+    pub(super) async fn log_in(&self, vault: &Component) -> Result<Login, ComponentError> {
         let named = |mount: &str, name: &str, password: &Secret| {
             let path = format!("auth/{mount}/login/{name}");
             (path, json!({"password": password.expose()}))
         };
         let (path, body) = match self {
-            Self::Token(TokenAuth { token }) => return Ok(token.clone()),
+            Self::Token(TokenAuth { token }) => {
+                return Ok(Login {
+                    token: token.clone(),
+                    lease: None,
+                });
+            }
             Self::AppRole(role) => {
                 let secret = if role.wrapping_token {
                     unwrapped(&role.secret, vault).await?
@@ -149,22 +163,22 @@ impl Auth {
             Self::Ldap(user) => named(&user.mount_path, &user.username, &user.password),
             Self::UserPass(user) => named(&user.mount_path, &user.username, &user.password),
         };
-        let answer = vault
-            .ask(Method::PUT, &path, &Secret::default(), Some(&body))
+        let response = vault
+            .request(Method::PUT, &path, &Secret::default(), Some(&body))
             .await?;
-        let token = answer["auth"]["client_token"].as_str();
-        token
-            .map(Secret::new)
-            .ok_or_else(|| format!("{path} returned no token"))
+        let token = response["auth"]["client_token"].as_str();
+        Ok(Login {
+            token: Secret::new(token.ok_or_else(|| format!("{path} returned no token"))?),
+            lease: Lease::from_response(&response),
+        })
     }
 }
 
 /// Unwraps a single-use wrapping token into the secret ID.
-async fn unwrapped(token: &Secret, vault: &Component) -> Result<Secret, String> {
+async fn unwrapped(token: &Secret, vault: &Component) -> Result<Secret, ComponentError> {
     let path = "sys/wrapping/unwrap";
-    let answer = vault.ask(Method::PUT, path, token, None).await?;
-    let secret = answer["data"]["secret_id"].as_str();
-    secret
-        .map(Secret::new)
-        .ok_or_else(|| format!("{path} returned no secret_id"))
+    let response = vault.request(Method::PUT, path, token, None).await?;
+    let secret = response["data"]["secret_id"].as_str();
+    let secret = secret.ok_or_else(|| format!("{path} returned no secret_id"))?;
+    Ok(Secret::new(secret))
 }
