@@ -89,6 +89,24 @@ async fn pending_block_does_not_delay_other_streams() {
 }
 
 #[tokio::test]
+async fn shutdown_flushes_pending_blocks() {
+    let folder = tempfile::tempdir().unwrap();
+    let (loki, address) = Loki::start().await;
+    let path = folder.path().join("0.log");
+    let stages = "stage.multiline {
+        firstline = \"^START\"
+        max_wait_time = \"1h\"
+    }";
+    append(&path, "START one\nSTART two\n  at a\n");
+    let configuration = config(&address, &file(&path), stages);
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
+    loki.until_lines(1).await;
+    gateway.end().await;
+    let expected = ["START one", "START two\n  at a"].map(str::to_owned);
+    assert_eq!(lines(&loki), expected.into());
+}
+
+#[tokio::test]
 async fn block_spans_pushes_reloads_and_kills() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;

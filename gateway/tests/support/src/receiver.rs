@@ -38,6 +38,11 @@ impl ReceiverGateway {
         self.program.get(path).await.unwrap().1
     }
 
+    /// Stops the process with SIGTERM, and waits until it has exited.
+    pub async fn end(self) {
+        self.program.end().await.unwrap();
+    }
+
     /// Kills the process.
     pub async fn kill(self) {
         self.program.kill().await.unwrap();

@@ -17,7 +17,7 @@ use engine::{
     batch::{Batch, Context, Effects, Loki, Payload, QueueKey, RefusalKind, Signal, Stream, With},
     delivery::{Intake, body_of, record_of},
 };
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -35,6 +35,9 @@ const ROUND_BYTES: usize = 1 << 20;
 /// Minimum wait for more records before a due block is flushed, because its continuation may still
 /// be loading from disk.
 const READ_GRACE: Duration = Duration::from_millis(50);
+
+/// Added to the current time at shutdown, so that every pending block is due.
+const AFTER_ALL_DEADLINES: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Processes the queued lines of one tenant.
 pub(super) struct Worker {
@@ -113,7 +116,9 @@ impl Worker {
             }
             for round in rounds {
                 // The WAL returns records in arrival order.
-                let known = if is_idle || self.is_caught_up() {
+                let known = if is_idle && self.component.ctx.services().shutdown().is_draining() {
+                    Instant::now() + AFTER_ALL_DEADLINES
+                } else if is_idle || self.is_caught_up() {
                     Instant::now()
                 } else {
                     round.arrived
@@ -139,7 +144,7 @@ impl Worker {
         self.queue.pending_records() <= self.open
     }
 
-    /// Reads the next records. Returns none if a block becomes due first.
+    /// Reads the next records. Returns none if a block becomes due first, or shutdown begins.
     async fn read(&mut self, reader: &mut wal::Reader) -> Result<Vec<wal::Entry>, wal::Error> {
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -151,9 +156,11 @@ impl Worker {
                     None => reader.next().await?,
                     Some(due) => {
                         let until = due.max(Instant::now() + READ_GRACE);
-                        match timeout_at(until, reader.next()).await {
-                            Ok(entry) => entry?,
-                            Err(_) => break,
+                        tokio::select! {
+                            biased;
+                            entry = reader.next() => entry?,
+                            () = sleep_until(until) => break,
+                            () = self.component.ctx.services().shutdown().flush_due() => break,
                         }
                     }
                 },
