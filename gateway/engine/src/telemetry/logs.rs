@@ -83,12 +83,13 @@ pub struct LogSettings {
 pub const SHOWN: &str = "corten::shown";
 
 /// Corten's own crates, to which the level applies. Dependencies log less.
-const OWN: [&str; 15] = [
+const OWN: [&str; 16] = [
     "collectors",
     "common",
     "corten",
     "discovery",
     "engine",
+    "kafka",
     "loadtest",
     "loki",
     "otelcol",
