@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::{
     app::App,
+    batch::component_of,
     delivery::{DeadLetters, Moved, Selection},
 };
 
@@ -95,9 +96,48 @@ pub(super) async fn replay(
     Query(choice): Query<DeadLetterQuery>,
 ) -> Response {
     match choice.explicit_selection() {
-        Ok(selection) => answer(letters(&app).replay(&selection).await),
+        Ok(selection) => match requeue(&app, &selection).await {
+            Ok((Moved { letters, items }, Some(warning))) => {
+                Json(json!({ "letters": letters, "items": items, "warning": warning }))
+                    .into_response()
+            }
+            result => answer(result.map(|(moved, _)| moved)),
+        },
         Err(reason) => refused(&reason),
     }
+}
+
+/// Replays dead letters and wakes their destinations. Also returns a warning if a destination is no
+/// longer configured, because its data then stays queued.
+pub(super) async fn requeue(
+    app: &App,
+    selection: &Selection,
+) -> Result<(Moved, Option<String>), String> {
+    let (store, queues) = (letters(app), app.services().queues());
+    let before = store.items();
+    let moved = store.replay(selection).await;
+    queues.rescan();
+    let (after, running) = (store.items(), queues.destinations());
+    let is_running = |name: &str| {
+        let mut running = running.iter();
+        running.any(|other| component_of(other) == component_of(name))
+    };
+    let removed: Vec<&str> = before
+        .iter()
+        .filter(|entry| !after.contains(entry) && !is_running(&entry.0))
+        .map(|(name, _)| name.as_str())
+        .collect();
+    let warning = (!removed.is_empty()).then(|| {
+        format!(
+            "replayed data is queued for {}, which is not in the configuration; use `corten queue \
+             move` to send it to another destination",
+            removed.join(", ")
+        )
+    });
+    if let Some(warning) = &warning {
+        tracing::warn!("{warning}");
+    }
+    Ok((moved?, warning))
 }
 
 pub(super) async fn remove(

@@ -91,5 +91,9 @@ fn letter_table(response: &Value) -> String {
 
 fn summary(effect: &str, response: &Value) -> String {
     let (letters, items) = (&response["letters"], &response["items"]);
-    format!("dead letters {effect}: {letters} (items: {items})\n")
+    let summary = format!("dead letters {effect}: {letters} (items: {items})\n");
+    match response["warning"].as_str() {
+        Some(warning) => format!("{summary}warning: {warning}\n"),
+        None => summary,
+    }
 }

@@ -153,13 +153,12 @@ fn newest(kept: Kept) -> impl Iterator<Item = DeadLetterRow> {
 }
 
 pub(super) async fn replay(visit: PageRequest, Query(choice): Query<DeadLetterQuery>) -> Response {
-    let letters = DeadLetters::new(visit.app.services().log().clone());
     let selection = match choice.explicit_selection() {
         Ok(selection) => selection,
         Err(reason) => return (StatusCode::BAD_REQUEST, reason + "\n").into_response(),
     };
-    let moved = letters.replay(&selection).await;
-    back(&visit, "replayed", moved.map(|moved| moved.letters))
+    let moved = crate::admin::dead_letters::requeue(&visit.app, &selection).await;
+    back(&visit, "replayed", moved.map(|(moved, _)| moved.letters))
 }
 
 pub(super) async fn remove(visit: PageRequest, Query(choice): Query<DeadLetterQuery>) -> Response {

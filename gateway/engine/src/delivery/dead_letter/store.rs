@@ -16,7 +16,7 @@ use super::{
     eviction::{self, StoredSize},
 };
 use crate::{
-    batch::{QueueKey, QueuePlace, Signal, dead_letters_name, dead_letters_of},
+    batch::{QueueKey, QueuePlace, Signal, component_of, dead_letters_name, dead_letters_of},
     boxed,
 };
 
@@ -40,7 +40,7 @@ const REMOVED: &str = "removed";
 /// A filter for dead letters. Fields that are not set match everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// The destination.
+    /// A component ID, which includes all its endpoints, or one endpoint as `ID#NAME`.
     pub component: Option<String>,
     /// The signal.
     pub signal: Option<Signal>,
@@ -302,7 +302,7 @@ impl DeadLetters {
             let other = selection
                 .component
                 .as_deref()
-                .is_some_and(|wanted| wanted != component);
+                .is_some_and(|wanted| wanted != component && wanted != component_of(component));
             let queue = self.log.find_queue(&stats.name)?;
             (!other).then(|| (component.to_owned(), queue))
         };
@@ -518,6 +518,25 @@ mod tests {
             assert!(origins.contains(&0) && origins.contains(&count) && !origins.contains(&1));
             log.close();
         }
+    }
+
+    #[tokio::test]
+    async fn component_filter_includes_its_endpoints() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let letters = DeadLetters::new(log.clone());
+        for destination in ["x#a", "x#b", "xy"] {
+            let written = letters.write_dead_letters(destination, &[letter(1)]).await;
+            written.unwrap();
+        }
+        for (component, expected) in [("x", 2), ("x#a", 1), ("x#c", 0)] {
+            let selection = Selection {
+                component: Some(component.to_owned()),
+                ..Selection::default()
+            };
+            assert_eq!(letters.list(&selection).await.unwrap().len(), expected);
+        }
+        log.close();
     }
 
     #[tokio::test]
