@@ -358,6 +358,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use collectors::{ConnectError, observability::ObserveError};
+
     use super::*;
 
     /// An observer that collects nothing.
@@ -365,8 +367,8 @@ mod tests {
     struct MockObserver;
 
     impl DatabaseObserver for MockObserver {
-        async fn identify(&self) -> Result<ServerIdentity, String> {
-            Err("connection refused".to_owned())
+        async fn identify(&self) -> Result<ServerIdentity, ObserveError> {
+            Err(ConnectError::Timeout.into())
         }
 
         async fn run(&self, _: &ServerIdentity, _: EventSender) {}
