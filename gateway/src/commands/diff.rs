@@ -145,7 +145,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn diff_contains_both_texts(
+        fn diff_contains_both_inputs(
             old in proptest::collection::vec("[a-c]", 0..60),
             new in proptest::collection::vec("[a-c]", 0..60),
         ) {

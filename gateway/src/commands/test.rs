@@ -35,13 +35,13 @@ const UNREADABLE: u8 = 2;
 pub fn test(options: &TestOptions) -> ExitCode {
     let tested = run(options).and_then(|(outcomes, has_errors)| {
         write_out(&report::write(&outcomes, options.output))?;
-        Ok(
-            match outcomes.iter().any(|outcome| !outcome.failures.is_empty()) {
-                _ if has_errors => ExitCode::from(UNREADABLE),
-                true => ExitCode::FAILURE,
-                false => ExitCode::SUCCESS,
-            },
-        )
+        Ok(if has_errors {
+            ExitCode::from(UNREADABLE)
+        } else if outcomes.iter().any(|outcome| !outcome.failures.is_empty()) {
+            ExitCode::FAILURE
+        } else {
+            ExitCode::SUCCESS
+        })
     });
     tested.unwrap_or_else(|reason| {
         print_error(&reason);

@@ -58,14 +58,14 @@ const SPANS: Requests = Requests {
 struct Measured(Vec<(String, Vec<Sample>)>);
 
 impl Measured {
-    fn figures(&self, system: &str, figure: impl Fn(&Sample) -> f64) -> Vec<f64> {
+    fn values(&self, system: &str, figure: impl Fn(&Sample) -> f64) -> Vec<f64> {
         let own = self.0.iter().filter(|(name, _)| name == system);
         own.flat_map(|(_, samples)| samples).map(figure).collect()
     }
 
     /// Returns a row that compares one system with each of the others.
     fn rows(&self, work: &str, ours: &str) -> Vec<Row> {
-        let rates = |system| self.figures(system, Sample::rate_per_core);
+        let rates = |system| self.values(system, Sample::rate_per_core);
         let others = self.0.iter().filter(|(name, _)| name != ours);
         let row = Row::new(work, Unit::Rate, &rates(ours));
         others
@@ -111,9 +111,9 @@ pub(super) async fn forwarding(
         DURABLE,
     ));
 
-    let half = median(large.figures(DURABLE, Sample::rate)) / 2.0;
+    let half = median(large.values(DURABLE, Sample::rate)) / 2.0;
     let paced = measure(options, &ours[..1], LOGS, Some(half), progress).await?;
-    let waits = paced.figures(DURABLE, |sample| sample.p99.as_secs_f64() * 1e3);
+    let waits = paced.values(DURABLE, |sample| sample.p99.as_secs_f64() * 1e3);
     let work = "durable: logs, 512 per request, p99 at half load";
     rows.push(Row::new(work, Unit::Milliseconds, &waits));
     Ok(rows)
@@ -129,7 +129,7 @@ pub(super) async fn cluster(
     };
     let systems = [nodes("apart", false), nodes("clustered", true)];
     let measured = measure(options, &systems, SPANS, Some(CLUSTER_RATE), progress).await?;
-    let costs = |system| measured.figures(system, |sample| 1e6 / sample.rate_per_core());
+    let costs = |system| measured.values(system, |sample| 1e6 / sample.rate_per_core());
     let (own, mixed) = (costs("apart"), costs("clustered"));
     let foreign: Vec<f64> = mixed
         .iter()

@@ -35,7 +35,7 @@ const ANSWERS: ProbeGauge = ProbeGauge::new(
     "probe_dns_answer_rrs",
     "Number of records in the answer section.",
 );
-const AUTHORITIES: ProbeGauge = ProbeGauge::new(
+const AUTHORITY_RECORDS: ProbeGauge = ProbeGauge::new(
     "probe_dns_authority_rrs",
     "Number of records in the authority section.",
 );
@@ -187,7 +187,7 @@ impl DnsSettings {
         for phase in ["resolve", "connect", "request"] {
             report.add(&DURATION, phase, 0.0);
         }
-        for gauge in [&ANSWERS, &AUTHORITIES, &ADDITIONALS, &SUCCEEDED] {
+        for gauge in [&ANSWERS, &AUTHORITY_RECORDS, &ADDITIONALS, &SUCCEEDED] {
             report.set(gauge, 0.0);
         }
         let usual = if self.dns_over_tls { 853 } else { 53 };
@@ -271,7 +271,7 @@ impl DnsSettings {
         // hickory stores the EDNS record separately, but it counts as an additional record.
         let options = usize::from(answer.edns.is_some());
         report.set(&ANSWERS, answer.answers.len() as f64);
-        report.set(&AUTHORITIES, answer.authorities.len() as f64);
+        report.set(&AUTHORITY_RECORDS, answer.authorities.len() as f64);
         report.set(&ADDITIONALS, (answer.additionals.len() + options) as f64);
         report.set(&SUCCEEDED, 1.0);
         if names::type_number(&self.query_type) == Some(SOA) {
