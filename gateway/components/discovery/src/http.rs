@@ -176,7 +176,7 @@ mod tests {
             let said = common::testing::warnings::<Arguments>(&text);
             assert!(said[0].contains(why), "{said:?}");
             let server = Http::new(common::testing::decode(&text).unwrap()).unwrap();
-            assert!(server.url.unwrap_err().contains(why));
+            assert!(server.url.unwrap_err().to_string().contains(why));
         }
     }
 

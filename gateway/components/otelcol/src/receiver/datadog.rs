@@ -147,12 +147,7 @@ const PATHS: [(&str, PayloadKind, StatusCode, &str); 13] = {
         ("/v0.4/traces", PayloadKind::Traces(Lists), OK, "{}"),
         ("/v0.5/traces", PayloadKind::Traces(Dictionary), OK, "{}"),
         ("/v0.7/traces", PayloadKind::Traces(Payload), OK, "{}"),
-        (
-            "/api/v0.2/traces",
-            PayloadKind::Traces(DatadogHandler),
-            OK,
-            "OK",
-        ),
+        ("/api/v0.2/traces", PayloadKind::Traces(Agent), OK, "OK"),
         (
             "/api/v1/series",
             PayloadKind::Metrics(Series1),

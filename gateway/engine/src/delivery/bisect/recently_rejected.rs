@@ -97,9 +97,9 @@ impl RecentlyRejected {
             for identity in item_order.origins(indexes) {
                 counts.entry(identity).or_default().1 += 1;
                 if !is_late {
-                    drop(self.late.remove(&identity))
+                    self.late.remove(&identity);
                 } else if !self.known.contains_key(&identity) {
-                    drop(self.late.insert(identity))
+                    self.late.insert(identity);
                 }
             }
         }
@@ -127,7 +127,7 @@ impl RecentlyRejected {
                     }
                 }
             } else {
-                drop(self.known.remove(&identity))
+                self.known.remove(&identity);
             }
             self.changes += u64::from(was_known != self.known.contains_key(&identity));
         }
