@@ -49,6 +49,10 @@ pub type Deltas = crate::DeltaState;
 #[deprecated = "renamed to `RunningTotals`"]
 pub type Totals = crate::RunningTotals;
 
+/// Former name of [`SplitPart`](crate::SplitPart).
+#[deprecated = "renamed to `SplitPart`"]
+pub type Part = crate::SplitPart;
+
 pub(crate) mod from_otlp {
     #[deprecated = "renamed to `OutputLimitError`"]
     pub use crate::prometheus::from_otlp::OutputLimitError as TooLarge;
