@@ -25,11 +25,12 @@ pub(crate) mod trim;
 pub(crate) mod window;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use crate::format::metadata::{Clock, FORMAT, Head, MetadataKey, encode_members, encode_tally};
 use crate::index::counters::PersistentCounters;
 use crate::index::counts::Counts;
+use crate::index::fair_share::Pool;
 use crate::index::state::QueueState;
 use crate::options::QueueLimits;
 use crate::recovery::corruption::Corruption;
@@ -53,6 +54,8 @@ pub(crate) struct Index {
     pub(crate) clock: Clock,
     pub(crate) queues: BTreeMap<u32, QueueState>,
     pub(crate) streams: BTreeMap<u32, Stream>,
+    /// The destinations that have a share even without a queue.
+    pub(crate) reserved_shares: Vec<Weak<Pool>>,
     names: HashMap<Arc<str>, u32>,
     sets: HashMap<Vec<u32>, u32>,
     /// The first sequence number that readers may not see yet. Everything below it is durable.

@@ -30,9 +30,10 @@ use crate::format::segment;
 use crate::index::counters::PersistentCounter;
 use crate::index::dedup::{Committed, RequestKey};
 use crate::index::dispatch::Reading;
+use crate::index::fair_share::Pool;
 use crate::log::cleaner::Cleaner;
 use crate::log::group::Submission;
-use crate::log::queue::{Admission, Queue, QueueSet};
+use crate::log::queue::{Admission, Position, Queue, QueueSet};
 use crate::log::reservation::MemoryReservation;
 use crate::log::shared::Shared;
 use crate::log::stats::{QueueStats, WalStats};
@@ -68,6 +69,8 @@ pub struct Wal {
 struct Inner {
     shared: Arc<Shared>,
     recovery: Recovery,
+    /// The sequence number of the first record of this run.
+    first_sequence: u64,
     running: Mutex<Option<Running>>,
 }
 
@@ -94,6 +97,7 @@ impl Wal {
         } = recovery::open(&options)?;
         let path = options.path.clone();
         recovery::restrict_access(&path);
+        let first_sequence = index.visible;
         let (inbox, jobs) = mpsc::channel();
         let shared = Arc::new(Shared::new(options, index, store, handed, inbox));
         let failed = |error: std::io::Error| OpenError::Failed {
@@ -119,6 +123,7 @@ impl Wal {
             inner: Arc::new(Inner {
                 shared,
                 recovery,
+                first_sequence,
                 running,
             }),
         })
@@ -137,6 +142,11 @@ impl Wal {
     /// What recovery found when the WAL was opened.
     pub fn recovery(&self) -> &Recovery {
         &self.inner.recovery
+    }
+
+    /// Whether a record was committed before a crash, which may have lost its acknowledgement.
+    pub fn predates_crash(&self, position: Position) -> bool {
+        !self.inner.recovery.clean && position.sequence() < self.inner.first_sequence
     }
 
     /// Opens a queue, or creates one that starts at the current end of the WAL, and sets its
@@ -175,6 +185,16 @@ impl Wal {
             wake,
             admission: Admission::Normal,
         })
+    }
+
+    /// Makes the other pools leave space for this one, even if it has no queue yet, until the result
+    /// is dropped.
+    #[must_use]
+    pub fn reserve_share(&self, pool: Pool) -> Arc<Pool> {
+        let (pool, mut index) = (Arc::new(pool), self.inner.shared.index());
+        index.reserved_shares.retain(|pool| pool.strong_count() > 0);
+        index.reserved_shares.push(Arc::downgrade(&pool));
+        pool
     }
 
     /// Looks up a queue without changing its limits.
@@ -343,6 +363,7 @@ impl Wal {
             .map(|append| (append.queues, draft(&append.record)))
             .collect();
         let (reply, receiver) = oneshot::channel();
+        shared.in_progress.fetch_add(1, Ordering::AcqRel);
         // If the writer is gone, the reply channel is dropped with the job, which the caller
         // detects.
         let _ = shared.inbox.send(Job::Commit(Submission {
@@ -365,6 +386,13 @@ impl Wal {
     /// The bytes of commits that are waiting for the writer.
     pub fn waiting_bytes(&self) -> u64 {
         self.inner.shared.waiting.load(Ordering::Relaxed) as u64
+    }
+
+    /// Whether the WAL's threads are working on a commit or a disk read. A test on a paused clock
+    /// must not advance the clock until they have finished.
+    pub fn is_busy(&self) -> bool {
+        let shared = &self.inner.shared;
+        !shared.is_closed() && shared.in_progress.load(Ordering::Acquire) > 0
     }
 
     /// The bytes written since the WAL was opened.
@@ -480,7 +508,13 @@ impl Wal {
     /// Writes all progress, fsyncs and closes the WAL. This blocks. Remaining handles return
     /// [`Error::Closed`].
     pub fn close(self) {
-        self.inner.close();
+        self.inner.stop(Job::Close);
+    }
+
+    /// Closes the WAL without writing the latest progress, which leaves its files as a killed
+    /// process does. This blocks.
+    pub fn abort(self) {
+        self.inner.stop(Job::Abort);
     }
 
     fn ask<T>(&self, job: impl FnOnce(mpsc::SyncSender<T>) -> Job) -> Result<T, Error> {
@@ -495,7 +529,7 @@ impl Wal {
 }
 
 impl Inner {
-    fn close(&self) {
+    fn stop(&self, last_job: Job) {
         let running = self
             .running
             .lock()
@@ -510,11 +544,8 @@ impl Inner {
             return;
         };
         drop(cleaner);
-        let (reply, done) = mpsc::sync_channel(1);
-        if self.shared.inbox.send(Job::Close { reply }).is_ok() {
-            // An error means that the writer has already stopped.
-            let _ = done.recv();
-        }
+        // An error means that the writer has already stopped.
+        let _ = self.shared.inbox.send(last_job);
         if writer.join().is_err() {
             tracing::error!("the WAL writer panicked");
         }
@@ -525,7 +556,7 @@ impl Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.close();
+        self.stop(Job::Close);
     }
 }
 

@@ -14,7 +14,7 @@
 //! The same rule divides a pool between its queues, except that a single queue stops at 15/16.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use crate::index::Index;
 use crate::index::counts::Counts;
@@ -29,6 +29,9 @@ const STAGING_HEADROOM: f64 = 0.5;
 
 /// Queues with little data divide this fraction of the free space, whatever their pools hold.
 const SMALL_QUEUES_DIVISOR: u64 = 8;
+
+/// The WAL is nearly full when no more than this fraction of it is free.
+const NEARLY_FULL_DIVISOR: u64 = 8;
 
 /// The group of queues with which a queue competes for space; see [`crate::Queue::join_pool`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -69,6 +72,9 @@ impl Usage {
             of_pool.held_bytes += held_bytes;
             of_pool.pending += index.pending(queue) + added;
             usage.busy_queues += u64::from(held_bytes > 0);
+        }
+        for pool in index.reserved_shares.iter().filter_map(Weak::upgrade) {
+            usage.pools.entry(Pool::clone(&pool)).or_default();
         }
         let destinations = usage.pools.keys().filter(|pool| **pool != Pool::Staging);
         usage.destinations = destinations.count() as u64;
@@ -158,6 +164,15 @@ impl Index {
         sizes.sort_unstable_by(|a, b| b.cmp(a));
         let ids = sizes.into_iter();
         ids.flat_map(|(_, id)| self.oldest_first(id)).collect()
+    }
+
+    /// Whether a commit of `bytes` justifies evicting orphaned queues: the WAL is nearly full, or they
+    /// hold more than is free. A share can be used up while most of the WAL is free.
+    pub(crate) fn is_short_of_space(&self, bytes: u64, group: &Group) -> bool {
+        let orphans = self.queues.values().filter(|queue| queue.is_orphaned);
+        let orphaned: u64 = orphans.map(|queue| self.held_bytes(queue)).sum();
+        let capacity = group.free_bytes().saturating_add(group.live_bytes_max());
+        group.free_bytes().saturating_sub(bytes) <= orphaned.max(capacity / NEARLY_FULL_DIVISOR)
     }
 
     /// An orphaned queue whose oldest records no other queue needs, so that dropping them frees space.

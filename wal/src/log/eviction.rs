@@ -124,7 +124,7 @@ impl Writer {
                 // The file system reports freed space late, so the commit replaces the dropped
                 // records instead of being checked again, which would drop far too much.
                 Refusal::Share { id } => {
-                    self.evict_for_share(id, bytes)?;
+                    self.evict_for_share(id, bytes, group)?;
                     compensated.push(id);
                 }
             }
@@ -164,10 +164,11 @@ impl Writer {
         }
     }
 
-    /// Drops at least `bytes` for a queue whose share is used up: from an orphaned queue, or from
-    /// the queue's own destination if its policy allows that.
-    fn evict_for_share(&mut self, id: u32, bytes: u64) -> Result<(), CommitError> {
-        if self.evict_orphan(bytes) {
+    /// Drops at least `bytes` for a queue whose share is used up: from an orphaned queue if the WAL
+    /// is short of space, or from the queue's own destination if its policy allows that.
+    fn evict_for_share(&mut self, id: u32, bytes: u64, group: &Group) -> Result<(), CommitError> {
+        let is_short = self.shared.index().is_short_of_space(bytes, group);
+        if is_short && self.evict_orphan(bytes) {
             return Ok(());
         }
         let index = self.shared.index();

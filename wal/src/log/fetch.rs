@@ -69,6 +69,7 @@ impl Fetcher {
             return receiver;
         }
         let sender = requests.get_or_insert_with(|| start(shared));
+        shared.in_progress.fetch_add(1, Ordering::AcqRel);
         // If the threads have died, the request is dropped and the reader sees a closed channel.
         let _ = sender.send((reading, answer));
         receiver
@@ -104,6 +105,7 @@ fn start(shared: &Arc<Shared>) -> mpsc::Sender<Request> {
                 };
                 // The reader may have been dropped.
                 let _ = answer.send(read(&shared, &reading));
+                shared.in_progress.fetch_sub(1, Ordering::AcqRel);
             }
         };
         if let Err(error) = thread.spawn(body) {

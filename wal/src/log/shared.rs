@@ -31,6 +31,8 @@ pub(crate) struct Shared {
     pub(crate) chunks: Arc<AtomicUsize>,
     /// Bytes of commits waiting for the writer.
     pub(crate) waiting: Arc<AtomicUsize>,
+    /// Commits and disk reads whose result has not been sent yet.
+    pub(crate) in_progress: AtomicUsize,
     /// The number of completed trims when files were last reclaimed.
     pub(crate) given_back: AtomicU64,
     /// Whether the writer has been notified of unwritten progress.
@@ -59,6 +61,7 @@ impl Shared {
             metrics: Metrics::default(),
             chunks: Arc::default(),
             waiting: Arc::default(),
+            in_progress: AtomicUsize::new(0),
             given_back: AtomicU64::new(0),
             nudged: AtomicBool::new(false),
             counted: AtomicBool::new(false),

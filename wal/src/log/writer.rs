@@ -7,6 +7,7 @@
 //! is reopened.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, SystemTime};
@@ -61,9 +62,9 @@ pub(crate) enum Job {
         reply: SyncSender<()>,
     },
     /// Write everything and stop.
-    Close {
-        reply: SyncSender<()>,
-    },
+    Close,
+    /// Stop without writing anything more.
+    Abort,
 }
 
 pub(crate) struct Writer {
@@ -149,12 +150,9 @@ impl Writer {
                     let _ = reply.send(());
                 }
                 Err(RecvTimeoutError::Timeout) => self.on_timer(),
-                Ok(Job::Close { reply }) => {
-                    self.close();
-                    let _ = reply.send(());
-                    return;
-                }
-                Err(RecvTimeoutError::Disconnected) => return self.close(),
+                Ok(Job::Close) | Err(RecvTimeoutError::Disconnected) => return self.close(),
+                // The checkpoint thread must not outlive the lock on the directory.
+                Ok(Job::Abort) => return drop(self.appender.await_checkpoint()),
             }
         }
     }
@@ -234,7 +232,9 @@ impl Writer {
                 }
             }
         }
+        let commits = submissions.len();
         self.commit(submissions);
+        self.shared.in_progress.fetch_sub(commits, Ordering::AcqRel);
     }
 
     fn commit(&mut self, submissions: Vec<Submission>) {

@@ -176,3 +176,26 @@ async fn orphaned_queue_is_evicted_only_when_space_runs_out() {
         (0, stats.accepted)
     );
 }
+
+#[tokio::test]
+async fn orphaned_queue_survives_a_used_up_share_while_space_is_free() {
+    let (_folder, log) = open();
+    let orphan = tenant(&log, "gone", "a");
+    for _ in 0..10 {
+        offer(&log, &orphan, RECORD).await.unwrap();
+    }
+    orphan.set_orphaned(true);
+    let staging = pooled(&log, "sampler", Pool::Staging, QueueLimits::default());
+    assert!(saturate(&log, &staging).await >= 40);
+    assert_eq!(orphan.stats().unwrap().records, 10);
+}
+
+#[tokio::test]
+async fn destination_without_a_queue_keeps_its_share_while_it_is_reserved() {
+    let (_folder, log) = open();
+    let dead = tenant(&log, "loki", "a");
+    let share = log.reserve_share(Pool::Destination("mimir".into()));
+    assert!(saturate(&log, &dead).await <= 75);
+    drop(share);
+    assert_eq!(saturate(&log, &dead).await, 93);
+}

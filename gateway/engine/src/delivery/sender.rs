@@ -111,6 +111,13 @@ impl Sender {
     #[boxed]
     pub async fn run(&self, stop: CancellationToken) -> Result<(), String> {
         let rescan = self.ctx.services().queues().register(self.name());
+        let reserve = |_| {
+            self.ctx
+                .services()
+                .log()
+                .reserve_share(wal::Pool::Destination(self.name()))
+        };
+        let _share = self.settings.queue.as_ref().map(reserve);
         self.open_leftovers().await?;
         self.until_ready(&stop).await;
         Supervisor::new(self, &stop).run(&rescan).await
