@@ -148,6 +148,8 @@ impl Endpoints {
         if let Some(at) = default {
             names[at] = self.component.clone();
         }
+        self.follow_targets(history, &mut names);
+        default = names.iter().position(|name| *name == self.component);
         let mut replaced = self.pair(history, &names);
         if default.is_none() {
             let takes_over = |(old, new): &mut (String, usize)| {
@@ -174,8 +176,40 @@ impl Endpoints {
         (names, replaced)
     }
 
+    /// If an existing endpoint has taken the name of another one that has a backlog, gives all
+    /// endpoints the queues that their targets had, so that the backlog does not change hands.
+    fn follow_targets(&self, history: &History, names: &mut [Arc<str>]) {
+        let list = history.list.as_deref().unwrap_or_default();
+        let previous = |at: usize| {
+            let fingerprint = self.endpoints[at].fingerprint();
+            let same = || list.iter().filter(|old| old.fingerprint == fingerprint);
+            let own = same().find(|old| *old.name == *names[at]);
+            own.or_else(|| same().next())
+                .map(|old| Arc::<str>::from(&*old.name))
+        };
+        let previous: Vec<_> = (0..names.len()).map(previous).collect();
+        let takes_backlog = |(name, previous): (&Arc<str>, &Option<Arc<str>>)| {
+            previous.as_ref().is_some_and(|previous| previous != name)
+                && history.pending.contains(&**name)
+        };
+        if !names.iter().zip(&previous).any(takes_backlog) {
+            return;
+        }
+        for at in 0..names.len() {
+            let is_free = |name: &&Arc<str>| !names[..at].contains(name);
+            if let Some(previous) = previous[at].as_ref().filter(is_free) {
+                names[at] = previous.clone();
+            } else if previous.iter().flatten().any(|taken| *taken == names[at]) {
+                let key = escape(&Endpoint::shown(&self.endpoints[at].key));
+                let fingerprint = self.endpoints[at].fingerprint();
+                names[at] = format!("{}#{key}~{fingerprint:016x}", self.component).into();
+            }
+        }
+    }
+
     /// Pairs removed endpoints with new ones: first those with the same target, then in order if
-    /// equally many are left, and otherwise those at the same position.
+    /// equally many are left, and otherwise those at the same position. Two endpoints whose names and
+    /// targets both differ are unrelated, and are never paired.
     fn pair(&self, history: &History, names: &[Arc<str>]) -> Vec<(String, usize)> {
         let is_removed = |name: &str| names.iter().all(|other| **other != *name);
         let mut new: Vec<usize> = (0..names.len())
@@ -206,14 +240,16 @@ impl Endpoints {
             }
         }
         if unmatched.len() == new.len() {
-            pairs.extend(unmatched.into_iter().map(|(name, _)| name).zip(new));
+            unmatched = unmatched
+                .into_iter()
+                .map(|(name, _)| name)
+                .zip(new)
+                .collect();
         } else {
-            pairs.extend(
-                unmatched
-                    .into_iter()
-                    .filter(|(_, position)| new.contains(position)),
-            );
+            unmatched.retain(|(_, position)| new.contains(position));
         }
+        unmatched.retain(|(old, new)| !(is_named(old) && self.endpoints[*new].is_named));
+        pairs.extend(unmatched);
         pairs
     }
 }
@@ -247,6 +283,13 @@ impl From<Arc<str>> for QueueName {
 /// Makes a name or URL usable in a queue name, where a slash is a separator.
 fn escape(key: &str) -> String {
     key.replace('/', "|")
+}
+
+/// Whether a queue name contains the name of its endpoint. A URL always has a colon.
+fn is_named(queue: &str) -> bool {
+    queue
+        .split_once('#')
+        .is_some_and(|(_, key)| !key.contains(':'))
 }
 
 #[cfg(test)]
@@ -313,7 +356,7 @@ mod tests {
 
     #[tokio::test]
     async fn backlogs_go_only_to_their_own_endpoint_or_its_replacement() {
-        let table: [(&[&str], &[&[usize]]); 12] = [
+        let table: [(&[&str], &[&[usize]]); 18] = [
             (&["a:", "b: a:"], &[&[], &[0]]),
             (&["a:", "b:"], &[&[0]]),
             (&["vendor own", "vendor"], &[&[0]]),
@@ -321,7 +364,15 @@ mod tests {
             (&["a: b:", "c: d:"], &[&[0], &[1]]),
             (&["a: b: c:", "b: d:"], &[&[1], &[]]),
             (&["a:", "b: a:", "c: d:"], &[&[], &[0]]),
-            (&["a b", "c b", "d b"], &[&[0], &[1]]),
+            (&["a: b:", "c: b:", "d: b:"], &[&[0], &[1]]),
+            // A new name or a new target is an edit. Both together are another endpoint.
+            (&["a>x b", "c>x b", "c>y b"], &[&[0], &[1]]),
+            (&["a b", "c b"], &[&[], &[1]]),
+            // An endpoint that takes the name of another keeps its own backlog.
+            (&["a b", "a>b"], &[&[1]]),
+            (&["a b", "a>b b>a"], &[&[1], &[0]]),
+            (&["a b", "a>b b>x"], &[&[1], &[]]),
+            (&["a b", "c b", "a b"], &[&[0], &[1]]),
             (&["a b", "b", "b c"], &[&[1], &[]]),
             (&["a", "b", "a b", "b"], &[&[]]),
             // Two tenants of one URL, whose keys change when one is added or removed.
