@@ -87,6 +87,8 @@ impl QueueConsumer {
         let mut state = RetryState::new(self.context.limit.clone(), self.queue.handed_out());
         let mut prober = Prober::default();
         let mut records_at_last_failure = None;
+        let health = &self.context.health;
+        health.record_delay(self.slot.pair.end_at_open);
         while !stop.is_cancelled() {
             let end = Dispatcher::run(self, &mut state, stop).await;
             if !matches!(end, End::Aborted) {
@@ -116,6 +118,7 @@ impl QueueConsumer {
                         .await;
                 }
             }
+            health.record_delay(self.queue.end());
         }
     }
 
@@ -142,6 +145,9 @@ impl QueueConsumer {
         state.failed(failure);
         let (services, (failures, failing_for)) = (self.ctx.services(), state.failing());
         let backoff = failure.backoff(&self.retry, failures, services.shutdown().is_draining());
+        if failures > 1 {
+            self.context.health.record_outage(self.queue.end());
+        }
         let (message, key) = (&failure.message, &self.context.key);
         tracing::warn!(
             component = %self.ctx.id(), signal = %key.signal, tenant = %key.tenant,

@@ -55,6 +55,8 @@ pub(super) struct QueuePair {
     payload_format: PayloadFormat,
     limits: wal::QueueLimits,
     catch_up: CatchUp,
+    /// Records before this position were queued before a restart or a reload.
+    pub(super) end_at_open: wal::Position,
     state: Mutex<State>,
     /// Notified when the second queue is opened.
     opened: Arc<OpenedQueues>,
@@ -146,6 +148,7 @@ impl QueuePair {
             payload_format,
             limits,
             catch_up: settings.map_or(CatchUp::InOrder, |settings| settings.catch_up),
+            end_at_open: first.end(),
             state: Mutex::new(State {
                 first,
                 second,

@@ -9,6 +9,8 @@
 //!   Verifying -- no response, 5xx --> VerifyingRetry
 //! ```
 
+use std::time::Duration;
+
 use crate::delivery::{
     Refused, Verdict,
     bisect::{
@@ -28,6 +30,10 @@ const POISON_FAILURES: (u32, u32) = (3, 6);
 /// The same for a backend that has recently failed requests and then accepted them unchanged.
 const POISON_FAILURES_IF_FLAKY: (u32, u32) = (12, 18);
 
+/// How long an item must have been retried before 503 or `UNAVAILABLE` makes it a dead letter. A
+/// backend returns these for part of the data while one of its shards restarts.
+const UNAVAILABLE_MIN: Duration = Duration::from_secs(3 * 60);
+
 /// Everything that a decision depends on, apart from the response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Situation {
@@ -45,6 +51,8 @@ pub(super) struct Situation {
     pub(super) is_oversized: bool,
     /// Failures that these items may have caused, including the current one.
     pub(super) failures: u32,
+    /// The time since the first attempt of the request.
+    pub(super) age: Duration,
     /// Whether the backend has accepted other data since these items began to fail.
     pub(super) others_succeeded: bool,
     pub(super) backend: BackendState,
@@ -138,6 +146,7 @@ fn decide_failure(verdict: &Verdict, situation: &Situation) -> Action {
         Verdict::Pause { .. } if !is_poison => Action::Pause,
         _ if !is_poison => Action::Backoff,
         _ if situation.items > 1 || !keeps_failing => Action::SearchPoison,
+        Verdict::Retry { .. } if situation.age < UNAVAILABLE_MIN => Action::Isolate,
         _ if failures >= give_up_after && situation.others_succeeded => Action::DeadLetter(POISON),
         _ => Action::Isolate,
     }
@@ -204,6 +213,7 @@ mod tests {
         finest_split: SplitBoundary::Item,
         is_oversized: false,
         failures: 1,
+        age: Duration::ZERO,
         others_succeeded: false,
         backend: BackendState {
             has_poison: false,
@@ -311,6 +321,7 @@ mod tests {
         let forbidden = Verdict::Pause { message: message() };
         let throttled = Verdict::Throttled { after, message: message() };
         let unready = Verdict::Unready { message: message() };
+        let unavailable = Verdict::Retry { after, message: "HTTP status 503".into() };
         let poisoned = |base| with(base, |s| s.backend.has_poison = true);
         let failing = |failures, others_succeeded| {
             with(SINGLE, |s| (s.failures, s.others_succeeded) = (failures, others_succeeded))
@@ -331,6 +342,8 @@ mod tests {
             (&failed, failing(3, true), Isolate, MaybeStored),
             (&failed, poisoned(failing(99, false)), Isolate, MaybeStored),
             (&failed, failing(6, true), DeadLetter("failed"), MaybeStored),
+            (&unavailable, failing(99, true), Isolate, Unsent),
+            (&unavailable, with(failing(6, true), |s| s.age = UNAVAILABLE_MIN), DeadLetter("failed"), Unsent),
             (&failed, flaky(failing(6, true)), Backoff, MaybeStored),
             (&failed, flaky(failing(18, true)), DeadLetter("failed"), MaybeStored),
         ]);

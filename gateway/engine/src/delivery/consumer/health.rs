@@ -32,6 +32,10 @@ struct State {
     poison_seen: Option<Instant>,
     flakiness_seen: Option<Instant>,
     has_reordered: bool,
+    /// The records before this position waited through a failure, a pause or a restart.
+    delayed_end: wal::Position,
+    /// The records before this position waited through repeated failures.
+    outage_end: wal::Position,
     /// Since the last accepted request: failures, and what was rejected for an unknown reason.
     failures: u32,
     rejected_records: HashSet<wal::Position>,
@@ -106,9 +110,26 @@ impl BackendHealth {
         self.lock().has_reordered = true;
     }
 
-    /// Whether a retry that is rejected as out of order may have been overtaken, and not stored.
-    pub(super) fn has_reordered(&self) -> bool {
-        self.lock().has_reordered
+    /// Records that the records before this position are waiting for an outage to end.
+    pub(super) fn record_outage(&self, end: wal::Position) {
+        self.lock().outage_end = end;
+    }
+
+    /// Whether a retry that is rejected as out of order may never have been stored, because the
+    /// search for poison data or, during an outage, another writer has overtaken it.
+    pub(super) fn may_be_overtaken(&self, record: wal::Position) -> bool {
+        let state = self.lock();
+        state.has_reordered || record < state.outage_end
+    }
+
+    /// Records that the records before this position could not be sent when they arrived.
+    pub(super) fn record_delay(&self, end: wal::Position) {
+        self.lock().delayed_end = end;
+    }
+
+    /// Whether a record waited, which gives another writer time to send newer samples.
+    pub(super) fn was_delayed(&self, record: wal::Position) -> bool {
+        record < self.lock().delayed_end
     }
 
     /// Assumes an outage until a probe succeeds. Returns whether poison data was suspected.

@@ -1,7 +1,12 @@
 //! Builds one request from consecutive records. They are recompressed only if the destination needs
 //! another codec.
 
-use std::{collections::HashSet, num::NonZeroU64, ops::Range, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    num::NonZeroU64,
+    ops::Range,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 
@@ -29,6 +34,8 @@ pub(crate) struct MergedRequest {
     items: u64,
     plain_bytes: u64,
     bytes_max: u64,
+    /// The newest timestamp of each series. It is filled only when records are merged.
+    newest: HashMap<u64, i64>,
 }
 
 impl MergedRequest {
@@ -48,6 +55,7 @@ impl MergedRequest {
             items,
             plain_bytes,
             bytes_max,
+            newest: HashMap::new(),
         })
     }
 
@@ -106,10 +114,46 @@ impl MergedRequest {
         let too_many = items_max > 0 && self.items + next.items > items_max;
         let too_big = self.plain_bytes + next.frame.plain_length > self.bytes_max;
         let alike = first.metadata == next.metadata && first.merging == next.merging;
-        if apart || too_many || too_big || !alike {
+        if apart || too_many || too_big || !alike || !self.keeps_time_order(&next) {
             return false;
         }
         self.push(entry, next);
+        true
+    }
+
+    /// Whether no sample of the next record is older than one of its series in the request.
+    /// Prometheus discards such samples without an error, but rejects them in a request of their own.
+    fn keeps_time_order(&mut self, next: &Stored) -> bool {
+        let format = self.payload_format;
+        if !format.has_series() {
+            return true;
+        }
+        let samples = |record: &Stored| {
+            record
+                .plain()
+                .map(|plain| format.samples(&plain))
+                .unwrap_or_default()
+        };
+        let record = |newest: &mut HashMap<u64, i64>, samples: Vec<Sample>| {
+            newest.reserve(samples.len());
+            for Sample { series, time, .. } in samples {
+                let newest = newest.entry(series).or_insert(time);
+                *newest = time.max(*newest);
+            }
+        };
+        if let [first] = self.records.as_slice() {
+            record(&mut self.newest, samples(first));
+        }
+        let samples = samples(next);
+        let is_late = |sample: &Sample| {
+            self.newest
+                .get(&sample.series)
+                .is_some_and(|newest| sample.time < *newest)
+        };
+        if samples.iter().any(is_late) {
+            return false;
+        }
+        record(&mut self.newest, samples);
         true
     }
 

@@ -5,7 +5,7 @@
 //! others is used only after a longer run of failures, and directly after one of them.
 
 use std::{
-    collections::HashSet,
+    collections::{HashMap, HashSet},
     time::{Duration, SystemTime},
 };
 
@@ -13,7 +13,8 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    QueueConsumer,
+    QueueConsumer, STALL_TIMEOUT,
+    decision::POISON,
     merged_request::MergedRequest,
     request_builder::read_pending,
     request_sender::Body,
@@ -51,6 +52,10 @@ const LONG_FAILURE: Duration = Duration::from_secs(10);
 /// an hour behind the newest of their stream.
 const LOG_LEAD_MAX: Duration = Duration::from_secs(30 * 60);
 
+/// Up to this depth, each series is probed sample by sample, so that a probe overtakes only samples
+/// that have failed on their own.
+const STEPWISE_DEPTH: u64 = 2;
+
 /// Failed probe items that are remembered, so that the next probes use others.
 const TRIED_MAX: usize = 64;
 
@@ -74,8 +79,8 @@ struct Candidate {
     request: usize,
     /// The first record of that request, and the item's number in it.
     id: (wal::Position, u64),
-    /// Whether an older item of its series or stream is pending.
-    overtakes: bool,
+    /// The number of older pending items of its series or stream.
+    overtakes: u64,
     accepted_at: SystemTime,
 }
 
@@ -112,9 +117,13 @@ impl Prober {
     ) -> Option<Candidate> {
         let untried = all.iter().filter(|one| !self.tried.contains(&one.id));
         let (overtaking, safe): (Vec<Candidate>, Vec<Candidate>) =
-            untried.partition(|one| one.overtakes);
+            untried.partition(|one| one.overtakes > 0);
         let is_turn = safe.is_empty() || !has_series && self.sent % 2 == 1;
         if may_overtake && is_turn && !overtaking.is_empty() {
+            let closest = overtaking.iter().min_by_key(|one| one.overtakes)?;
+            if has_series && closest.overtakes <= STEPWISE_DEPTH {
+                return Some(*closest);
+            }
             self.overtook += 1;
             let oldest = all.first()?.accepted_at;
             let near = overtaking.partition_point(|one| one.accepted_at <= oldest + LOG_LEAD_MAX);
@@ -147,7 +156,7 @@ fn pick(candidates: &[Candidate], round: u32) -> Option<Candidate> {
 /// Lists the items that can serve as probes, and gives each request an item order.
 fn candidates(format: PayloadFormat, scanned: &mut Scanned, accepted: u64) -> Vec<Candidate> {
     let is_order_free = format.passing() == Passing::Always || format == PayloadFormat::Profile;
-    let (mut candidates, mut seen) = (Vec::new(), HashSet::new());
+    let (mut candidates, mut seen) = (Vec::new(), HashMap::<u64, u64>::new());
     for (index, (request, progress)) in scanned.iter_mut().enumerate() {
         let order = request.ensure_order(progress, None);
         for sub in progress
@@ -157,12 +166,16 @@ fn candidates(format: PayloadFormat, scanned: &mut Scanned, accepted: u64) -> Ve
             let has_failed = sub.retries > 0 || sub.failures.own > 0 || sub.rejection.is_some();
             let is_usable = !(sub.state.is_verifying() || has_failed && sub.items() == 1);
             for item in order.items(&sub.range) {
-                let is_first = seen.insert(format.order_key(order.origin_of(item)));
+                let count = seen
+                    .entry(format.order_key(order.origin_of(item)))
+                    .or_default();
+                let older = *count;
+                *count += 1;
                 if is_usable {
                     candidates.push(Candidate {
                         request: index,
                         id: (request.first_position(), item),
-                        overtakes: !is_first && !is_order_free,
+                        overtakes: if is_order_free { 0 } else { older },
                         accepted_at: request.first().accepted_at,
                     });
                 }
@@ -193,6 +206,10 @@ impl QueueConsumer {
             (candidates(format, &mut scanned, accepted), scanned)
         });
         let (all, mut scanned) = listed.await.ok()?;
+        if all.is_empty() && state.failing().1 >= STALL_TIMEOUT {
+            self.dead_letter_remainders(scanned, state).await;
+            return None;
+        }
         let may_overtake = failure.is_some_and(|failure| may_overtake(format, failure, state));
         let Some(chosen) = prober.choose(&all, format.has_series(), may_overtake) else {
             // Nothing was sent, but the next probe reads further.
@@ -223,7 +240,7 @@ impl QueueConsumer {
             // The rejection is handled when the item is sent with its request.
             return Some(());
         }
-        if chosen.overtakes {
+        if chosen.overtakes > 0 {
             sender.health.record_reordering();
         }
         progress.last = Some(request.last());
@@ -236,6 +253,23 @@ impl QueueConsumer {
             state.save(first, progress);
         }
         Some(())
+    }
+
+    /// Dead-letters the single failing items that remain of otherwise finished requests. No probe
+    /// can confirm that they are poison if their records fill a bounded queue, which would then
+    /// refuse data indefinitely.
+    async fn dead_letter_remainders(&self, scanned: Scanned, state: &mut RetryState) {
+        let message = self.context.health.last_error().unwrap_or_default();
+        for (request, mut progress) in scanned {
+            let is_remainder = progress.pending_items() < progress.request_items()
+                && progress.pending().all(|sub| sub.items() == 1);
+            if is_remainder {
+                progress.give_up(POISON, Some(&message));
+                self.complete(&request, &mut progress).await;
+                state.forget(request.first_position());
+                self.acknowledge(&request, &progress);
+            }
+        }
     }
 
     /// Reads the failed requests, and about this many bytes of the records that follow or precede
@@ -284,7 +318,7 @@ mod tests {
         let candidate = |item| Candidate {
             request: 0,
             id: (wal::Position::default(), item),
-            overtakes: !safe.contains(&item),
+            overtakes: if safe.contains(&item) { 0 } else { item + 1 },
             accepted_at: SystemTime::UNIX_EPOCH,
         };
         (0..items).map(candidate).collect()
@@ -305,5 +339,17 @@ mod tests {
                 "{safe:?} {has_series}"
             );
         }
+    }
+
+    #[test]
+    fn run_of_poison_in_one_series_does_not_make_probes_skip_samples_of_another() {
+        let mut all = queue(20, &[]);
+        for (depth, candidate) in (1..).zip(&mut all[12..]) {
+            candidate.overtakes = depth;
+        }
+        let mut prober = Prober::default();
+        let first = prober.choose(&all, true, true).unwrap();
+        prober.tried.insert(first.id);
+        assert_eq!(prober.choose(&all, true, true).unwrap().id.1, 12);
     }
 }

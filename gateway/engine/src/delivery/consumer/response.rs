@@ -219,6 +219,10 @@ impl RequestSender {
             finest_split: sub.finest_split(),
             is_oversized,
             failures: sub.failures.own,
+            age: progress
+                .since
+                .map(|since| since.elapsed())
+                .unwrap_or_default(),
             others_succeeded: sub.failures.others_succeeded(accepted),
             backend,
         }

@@ -91,8 +91,13 @@ impl Progress {
     }
 
     /// Books the items of a finished request that the backend may have rejected without that being
-    /// verifiable. `samples` returns the samples of the request by item number.
-    pub(crate) fn finish_verification(&mut self, samples: impl FnOnce() -> Vec<Sample>) {
+    /// verifiable. `samples` returns the samples of the request by item number. A request
+    /// `was_delayed` if it waited in the queue through a failure or a restart.
+    pub(crate) fn finish_verification(
+        &mut self,
+        samples: impl FnOnce() -> Vec<Sample>,
+        was_delayed: bool,
+    ) {
         let verified = std::mem::take(&mut self.verification.verified);
         if !self.has_dead_letters() {
             for skipped in std::mem::take(&mut self.verification.skipped) {
@@ -109,7 +114,7 @@ impl Progress {
                 })
                 .collect();
             if !older.is_empty() {
-                let is_doubtful = self.may_have_rejected_older(&verified, &samples());
+                let is_doubtful = self.may_have_rejected_older(&verified, &samples(), was_delayed);
                 for (sub, index) in older {
                     if is_replay(sub) || is_doubtful {
                         self.lose_unconfirmed(sub, index..index + 1);
@@ -121,7 +126,12 @@ impl Progress {
     }
 
     /// Whether the older samples of the verified series may be among the rejected.
-    fn may_have_rejected_older(&self, verified: &[SubRequest], samples: &[Sample]) -> bool {
+    fn may_have_rejected_older(
+        &self,
+        verified: &[SubRequest],
+        samples: &[Sample],
+        was_delayed: bool,
+    ) -> bool {
         if let Some(reported) = self.verification.reported {
             return reported > self.lost_items();
         }
@@ -150,7 +160,10 @@ impl Progress {
         let oldest = verified.iter().flat_map(|sub| self.items(&sub.range));
         let oldest = oldest.filter_map(|item| Some(sample(item)?.time)).min();
         // Another writer was ahead of these samples, and may have been for the other series too.
-        rejected.any(|rejected| accepted.contains(&rejected.series) || oldest < Some(rejected.time))
+        // Only a fresh sample that predates all accepted ones points to its client instead.
+        rejected.any(|rejected| {
+            was_delayed || accepted.contains(&rejected.series) || oldest <= Some(rejected.time)
+        })
     }
 
     fn lose_unconfirmed(&mut self, sub: &SubRequest, range: Range<u64>) {
