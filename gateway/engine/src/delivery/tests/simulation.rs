@@ -1,238 +1,252 @@
 //! Simulates intake, WAL and delivery under random faults, on a paused clock.
 //!
 //! A seed determines the pipeline, the traffic, the faults and the backends' behaviour. The WAL's
-//! threads and the backoff jitter are real, so the exact interleaving can differ between runs.
-//! `CORTEN_SIMULATION_SEEDS` selects the seeds, as a count (`10000`) or a range (`17..18`).
+//! threads and the backoff jitter are real, so the exact interleaving can differ between runs, and
+//! a failure prints the events that led to it. `CORTEN_SIMULATION_SEEDS` selects the seeds, as a
+//! count (`10000`) or a range (`17..18`).
 
 mod backend;
+mod clock;
+mod fan_out;
 mod gateway;
+mod invariants;
+mod plan;
 mod scenarios;
+mod stage;
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{
+    num::NonZeroUsize,
+    ops::Range,
+    panic::catch_unwind,
+    sync::{Arc, Mutex},
+    thread,
+    time::Duration,
+};
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
-use tokio::time::sleep;
+use rand::{Rng, SeedableRng, rngs::StdRng};
+use tokio::time::{Instant, sleep};
 
 use self::{
-    backend::{Behaviour, Failure, ModelBackend, Protocol},
+    backend::{Failure, ModelBackend},
     gateway::Gateway,
-};
-use super::{backends::steady, settings};
-use crate::{
-    batch::Merging,
-    delivery::{OnFull, QueueSettings, QueueSize, Settings},
+    plan::{FaultKind, Plan},
 };
 
-const DEFAULT_SEEDS: Range<u64> = 0..16;
-
-/// Failures that do not tell poison data from an outage.
-const AMBIGUOUS: [Failure; 5] = [
-    Failure::Status(403),
-    Failure::Status(500),
-    Failure::Status(502),
-    Failure::Status(503),
-    Failure::ConnectionReset,
-];
+const DEFAULT_SEEDS: Range<u64> = 0..64;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// The kind of trouble that one destination has during a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum FaultKind {
-    None,
-    Outages(Failure),
-    LostResponses,
-    /// Outages, during which another writer sends newer samples.
-    Overtaken,
+/// The default of `--storage.drain-timeout`.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long the queues may take to drain once the faults have ended.
+const RECOVERY_MAX: Duration = Duration::from_secs(30 * 60);
+
+/// One run.
+struct Simulation {
+    seed: u64,
+    random: StdRng,
+    plan: Plan,
+    start: Instant,
+    events: Vec<(Instant, String)>,
+    backends: Vec<Arc<ModelBackend>>,
 }
 
-#[derive(Debug)]
-struct Plan {
-    protocol: Protocol,
-    tenants: usize,
-    series: u32,
-    /// The share of items that are poison.
-    poison: f64,
-    has_crashes: bool,
-    wal_budget: Option<u64>,
-    destinations: Vec<(FaultKind, Behaviour, Settings)>,
-}
-
-impl Plan {
-    fn new(random: &mut StdRng) -> Self {
-        let protocol = *Protocol::ALL.choose(random).unwrap();
-        let (has_crashes, has_poison) = (random.random_bool(0.3), random.random_bool(0.3));
-        // After an attempt with an unknown outcome, rejected samples count as `replayed`.
-        let may_overtake =
-            protocol.signal() == protos::Signal::Metrics && !has_crashes && !has_poison;
-        let destinations = (0..random.random_range(1..=3)).map(|_| {
-            let fault = match random.random_range(0..8) {
-                0 | 1 => FaultKind::None,
-                2 => FaultKind::LostResponses,
-                3 | 4 if may_overtake => FaultKind::Overtaken,
-                3 => FaultKind::Outages(Failure::ConnectionRefused),
-                4 => FaultKind::Outages(Failure::Status(*[400, 429].choose(random).unwrap())),
-                _ => FaultKind::Outages(*AMBIGUOUS.choose(random).unwrap()),
-            };
-            let behaviour = Behaviour {
-                rolls_back: random.random_bool(0.5),
-                on_poison: *AMBIGUOUS.choose(random).unwrap(),
-                lost_responses: if fault == FaultKind::LostResponses {
-                    0.1
-                } else {
-                    0.0
-                },
-                latency: Duration::from_millis(random.random_range(1..80)),
-            };
-            (fault, behaviour, random_settings(random))
+impl Simulation {
+    fn new(seed: u64) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let plan = Plan::new(&mut random);
+        let backends = plan.destinations.iter().map(|destination| {
+            let protocol = plan.pipeline.protocol;
+            Arc::new(ModelBackend::new(
+                protocol,
+                destination.behaviour,
+                random.random(),
+            ))
         });
         Self {
-            destinations: destinations.collect(),
-            protocol,
-            tenants: random.random_range(1..=3),
-            series: random.random_range(1..=12),
-            poison: if has_poison { 0.02 } else { 0.0 },
-            has_crashes,
-            wal_budget: random.random_bool(0.15).then_some(8 << 10),
+            backends: backends.collect(),
+            seed,
+            random,
+            plan,
+            start: Instant::now(),
+            events: Vec::new(),
         }
     }
-}
 
-fn random_settings(random: &mut StdRng) -> Settings {
-    let mut settings = settings();
-    settings.retry.initial = Duration::from_millis(random.random_range(30..2000));
-    settings.retry.max = Duration::from_secs(5);
-    let mut queue = QueueSettings {
-        consumers: random.random_range(1..=10),
-        merging: random.random_bool(0.5).then_some(Merging::NONE),
-        ..QueueSettings::default()
-    };
-    if random.random_bool(0.2) {
-        queue.size = QueueSize::Requests(5);
-        queue.budget.on_full = *[OnFull::Refuse, OnFull::DropOldest].choose(random).unwrap();
+    async fn run(mut self) {
+        let settings = self
+            .plan
+            .destinations
+            .iter()
+            .map(|one| one.settings.clone());
+        let destinations = self.backends.iter().cloned().zip(settings).collect();
+        let mut gateway = Gateway::start(self.plan.pipeline, destinations);
+        for _ in 0..self.random.random_range(10..50) {
+            self.step(&mut gateway).await;
+            // Short pauses let the next fault hit requests in flight.
+            let longest = match self.random.random_range(0..40) {
+                0 => 60_000,
+                1..12 => 40,
+                _ => 800,
+            };
+            sleep(Duration::from_millis(self.random.random_range(0..longest))).await;
+        }
+        self.recover(&mut gateway).await;
+        for index in 0..self.backends.len() {
+            invariants::check(&self.plan, &gateway, index).await;
+        }
+        gateway.stop().await;
     }
-    settings.queue = Some(queue);
-    settings
-}
 
-async fn simulate(seed: u64) {
-    let mut random = StdRng::seed_from_u64(seed);
-    let plan = Plan::new(&mut random);
-    let destinations = plan.destinations.iter().map(|(_, behaviour, settings)| {
-        let backend = ModelBackend::new(plan.protocol, *behaviour, random.random());
-        (Arc::new(backend), settings.clone())
-    });
-    let mut gateway = Gateway::start(plan.protocol, destinations.collect(), plan.wal_budget);
-    for _ in 0..random.random_range(10..60) {
-        step(&plan, &mut gateway, &mut random).await;
-        sleep(Duration::from_millis(random.random_range(0..800))).await;
+    fn record(&mut self, event: impl Into<String>) {
+        self.events.push((Instant::now(), event.into()));
     }
-    let context = format!("seed {seed}: {plan:?}");
-    for (index, (fault, ..)) in plan.destinations.iter().enumerate() {
-        if *fault == FaultKind::None && plan.poison == 0.0 {
-            let is_drained = gateway.wait(MINUTE, |gateway| gateway.totals(index).queued == 0);
+
+    /// Submits a batch or injects a fault.
+    async fn step(&mut self, gateway: &mut Gateway) {
+        let tenant = self.random.random_range(0..self.plan.tenants);
+        match self.random.random_range(0..60) {
+            0 => {
+                self.record("reload");
+                gateway.stop_components().await;
+                gateway.start_components();
+            }
+            1 => {
+                self.terminate(gateway).await;
+                self.restart(gateway);
+            }
+            2 | 3 if self.plan.has_kills => {
+                self.record("kill");
+                gateway.kill().await;
+                self.restart(gateway);
+            }
+            4 => {
+                self.record("fill the WAL");
+                gateway.fill_wal().await;
+            }
+            5 | 6 => {
+                self.record("free the WAL");
+                gateway.free_wal();
+            }
+            7..15 => self.toggle_outage(gateway, tenant).await,
+            _ => self.submit(gateway, tenant, self.plan.poison).await,
+        }
+    }
+
+    async fn submit(&mut self, gateway: &mut Gateway, tenant: usize, poison: f64) {
+        let Plan {
+            pipeline, series, ..
+        } = self.plan;
+        let is_direct_scrape = pipeline.is_scraped && pipeline.stage.is_none();
+        // A source that cannot wait reaches these, however full the other destinations are.
+        let idle: Vec<usize> = (0..self.backends.len())
+            .filter(|index| is_direct_scrape && self.plan.is_healthy(*index))
+            .filter(|index| !gateway.is_disk_full() && gateway.totals(*index).queued == 0)
+            .collect();
+        let is_poison = |_| self.random.random_bool(poison);
+        let ids = gateway.submit(tenant, 0..series, is_poison).await;
+        self.record(format!("tenant {tenant} submits: {ids:?}"));
+        let history = gateway.history.lock().unwrap();
+        for index in idle {
+            let is_missed = |id| {
+                history
+                    .missed
+                    .get(&index)
+                    .is_some_and(|ids| ids.contains(id))
+            };
+            let is_queued = ids.as_ref().is_some_and(|ids| !ids.iter().any(is_missed));
             assert!(
-                is_drained.await,
-                "healthy destination {index} lags; {context}"
+                is_queued,
+                "a healthy destination misses a scrape; destination {index}"
             );
         }
     }
-    for (backend, _) in &gateway.destinations {
-        backend.state().outage = None;
-    }
-    // Poison is told from an outage by other data, so the clients keep sending.
-    let all = 0..plan.destinations.len();
-    let is_drained = |gateway: &Gateway| all.clone().all(|index| gateway.totals(index).queued == 0);
-    let mut rounds = 0;
-    while !gateway.wait(MINUTE / 4, is_drained).await {
-        rounds += 1;
-        assert!(rounds < 100, "the queues do not drain; {context}");
-        for tenant in 0..plan.tenants {
-            gateway.submit(tenant, 0..plan.series, |_| false).await;
-        }
-    }
-    for index in all {
-        check(&plan, &gateway, index, &context).await;
-    }
-    gateway.stop().await;
-}
 
-/// Submits a batch or injects a fault.
-async fn step(plan: &Plan, gateway: &mut Gateway, random: &mut StdRng) {
-    let tenant = random.random_range(0..plan.tenants);
-    let index = random.random_range(0..plan.destinations.len());
-    match random.random_range(0..40) {
-        0 => gateway.reload().await,
-        1 => gateway.restart(plan.has_crashes).await,
-        2..8 => {
-            let is_down = gateway.destinations[index].0.state().outage.is_some();
-            let failure = match plan.destinations[index].0 {
-                FaultKind::Outages(failure) => failure,
-                FaultKind::Overtaken => Failure::ConnectionRefused,
-                FaultKind::None | FaultKind::LostResponses => return,
-            };
-            if is_down && plan.destinations[index].0 == FaultKind::Overtaken {
-                gateway.overtake(index, tenant, plan.series);
-                gateway.submit(tenant, 0..plan.series, |_| false).await;
+    async fn toggle_outage(&mut self, gateway: &mut Gateway, tenant: usize) {
+        let index = self.random.random_range(0..self.backends.len());
+        let is_down = self.backends[index].state().outage.is_some();
+        let fault = self.plan.destinations[index].fault;
+        let failure = match fault {
+            FaultKind::Outages(failure) => failure,
+            FaultKind::Overtaken => Failure::ConnectionRefused,
+            FaultKind::None | FaultKind::LostResponses => return,
+        };
+        if is_down && fault == FaultKind::Overtaken {
+            self.record(format!(
+                "another writer overtakes tenant {tenant} at d{index}"
+            ));
+            gateway.overtake(index, tenant, self.plan.series);
+            self.submit(gateway, tenant, 0.0).await;
+        }
+        let outage = (!is_down).then_some(failure);
+        self.record(format!("outage of d{index}: {outage:?}"));
+        self.backends[index].state().outage = outage;
+    }
+
+    /// Shuts down as on SIGTERM, which must flush everything if the backends accept it.
+    async fn terminate(&mut self, gateway: &mut Gateway) {
+        self.record("SIGTERM");
+        gateway.services.shutdown().begin_drain();
+        let is_drained = gateway.wait(DRAIN_TIMEOUT, Gateway::is_drained).await;
+        let accepts = |backend: &Arc<ModelBackend>| backend.state().outage.is_none();
+        let must_drain = self.backends.iter().all(accepts)
+            && self.plan.poison == 0.0
+            && !self.plan.has_shortage();
+        assert!(is_drained || !must_drain, "shutdown does not flush");
+        gateway.stop_components().await;
+    }
+
+    fn restart(&mut self, gateway: &mut Gateway) {
+        let is_disk_full = self.plan.has_full_disk && !gateway.is_disk_full();
+        self.record(format!("start; the disk is full: {is_disk_full}"));
+        gateway.restart(is_disk_full);
+    }
+
+    /// Ends all faults, and waits until all queues have drained.
+    async fn recover(&mut self, gateway: &mut Gateway) {
+        if gateway.is_disk_full() {
+            gateway.stop_components().await;
+            self.restart(gateway);
+        }
+        self.record("the faults end");
+        gateway.free_wal();
+        for backend in &self.backends {
+            backend.state().outage = None;
+        }
+        let deadline = Instant::now() + RECOVERY_MAX;
+        while !gateway.wait(MINUTE, Gateway::is_drained).await {
+            let queues = gateway.services.log().queues();
+            assert!(
+                Instant::now() < deadline,
+                "the queues do not drain; {queues:?}"
+            );
+            // Only other data tells poison from an outage, so the clients keep sending.
+            if self.plan.poison > 0.0 {
+                for tenant in 0..self.plan.tenants {
+                    self.submit(gateway, tenant, 0.0).await;
+                }
             }
-            gateway.destinations[index].0.state().outage = (!is_down).then_some(failure);
-        }
-        _ => {
-            gateway
-                .submit(tenant, 0..plan.series, |_| random.random_bool(plan.poison))
-                .await
         }
     }
 }
 
-/// Checks the invariants for one destination, after its queues have drained.
-async fn check(plan: &Plan, gateway: &Gateway, index: usize, context: &str) {
-    let (fault, _, settings) = &plan.destinations[index];
-    let (totals, dead_letters) = (gateway.totals(index), gateway.dead_letters(index).await);
-    let stored = gateway.destinations[index].0.state().stored.clone();
-    let context = format!("destination {index}: {totals:?}; {context}");
-
-    let missed = gateway.acknowledged.len() as u64 - totals.accepted;
-    let evicted = totals.dropped_for("budget_");
-    let is_bounded = settings.queue.as_ref().unwrap().size != QueueSize::Unbounded;
-    assert!(
-        is_bounded || missed + evicted == 0,
-        "dropped without a rule; {context}"
-    );
-    // Dead letters are dropped if the WAL stays full.
-    let unstorable = match plan.wal_budget {
-        Some(_) => {
-            totals.dropped.values().sum::<u64>() - evicted - totals.dropped_for("dead_lettered")
+impl Drop for Simulation {
+    /// Prints the plan, the faults and all requests of a failed run.
+    fn drop(&mut self) {
+        if !thread::panicking() {
+            return;
         }
-        None => 0,
-    };
-    let lost = &(&gateway.acknowledged - &stored) - &dead_letters;
-    assert!(
-        lost.len() as u64 <= missed + evicted + unstorable,
-        "lost {lost:?}; {context}"
-    );
-
-    let uncertain = totals.dropped_for("replayed") + totals.dropped_for("unconfirmed") + evicted;
-    let ledger = totals.delivered..=totals.delivered + uncertain + unstorable;
-    assert!(
-        ledger.contains(&(stored.len() as u64)),
-        "{} stored; {context}",
-        stored.len()
-    );
-
-    // These faults cost nothing. The others may turn valid items into dead letters.
-    let is_harmless = match fault {
-        FaultKind::None | FaultKind::LostResponses => true,
-        FaultKind::Outages(Failure::ConnectionRefused | Failure::Status(429)) => true,
-        FaultKind::Outages(Failure::Status(400)) | FaultKind::Overtaken => false,
-        FaultKind::Outages(_) => plan.protocol.signal() != protos::Signal::Metrics,
-    };
-    if is_harmless && (plan.poison == 0.0 || *fault == FaultKind::None) {
-        let valid = &gateway.missing(index) & &dead_letters;
-        assert!(
-            valid.is_empty(),
-            "valid items are dead letters: {valid:?}; {context}"
-        );
+        for (index, backend) in self.backends.iter().enumerate() {
+            for (at, ids, verdict) in &backend.state().requests {
+                self.events
+                    .push((*at, format!("  d{index} {ids:?}: {verdict:?}")));
+            }
+        }
+        self.events.sort_by_key(|(at, _)| *at);
+        let line = |(at, event): &(Instant, String)| format!("{:.3?} {event}", *at - self.start);
+        let lines: Vec<String> = self.events.iter().map(line).collect();
+        println!("seed {}: {:?}\n{}", self.seed, self.plan, lines.join("\n"));
     }
 }
 
@@ -248,10 +262,28 @@ fn seeds() -> Range<u64> {
     parse(start)..parse(end)
 }
 
-#[tokio::test(start_paused = true)]
-async fn acknowledged_data_is_accounted_for_under_random_faults() {
-    let _clock = steady(50);
-    for seed in seeds() {
-        Box::pin(simulate(seed)).await;
-    }
+#[test]
+fn acknowledged_data_is_accounted_for_under_random_faults() {
+    let (seeds, failures) = (Mutex::new(seeds()), Mutex::new(Vec::new()));
+    let next_seed = || seeds.lock().unwrap().next();
+    let work = || {
+        while let Some(seed) = next_seed() {
+            let run = || clock::run(async { Simulation::new(seed).run().await });
+            if let Err(panic) = catch_unwind(run) {
+                let text = panic.downcast_ref::<String>().map(String::as_str);
+                let text = text.or(panic.downcast_ref::<&str>().copied());
+                let failure = format!("seed {seed} failed: {}", text.unwrap_or_default());
+                failures.lock().unwrap().push(failure);
+            }
+        }
+    };
+    // A run waits for the WAL's threads about half of the time.
+    let threads = 2 * thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    thread::scope(|scope| {
+        for _ in 0..threads.min(8) {
+            scope.spawn(work);
+        }
+    });
+    let failures = failures.into_inner().unwrap();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -1,8 +1,9 @@
-//! Model backends with the rules of Mimir, Prometheus, Loki and Tempo on order and duplicates.
+//! Model backends with the rules of Mimir, Prometheus, Loki and Tempo on order, duplicates and
+//! limits.
 
 use std::{
-    collections::{BTreeSet, HashMap},
-    sync::{Mutex, MutexGuard},
+    collections::{BTreeMap, HashMap},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -14,6 +15,7 @@ use protos::{
     prometheus::{self, LabelSet, SeriesWriter, Version},
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
+use tokio::time::Instant;
 
 use crate::delivery::{
     Destination, Family, Request, SendFuture, Verdict,
@@ -59,6 +61,11 @@ pub(super) struct Behaviour {
     /// The share of responses that are lost after the request was stored.
     pub(super) lost_responses: f64,
     pub(super) latency: Duration,
+    /// A request with more items gets 413.
+    pub(super) items_max: Option<usize>,
+    /// The first series that is rejected permanently: by the series limit of Mimir, the stream limit
+    /// of Loki or the ID check of Tempo. Prometheus has no such limit.
+    pub(super) series_max: Option<u32>,
 }
 
 pub(super) struct ModelBackend {
@@ -73,8 +80,10 @@ pub(super) struct State {
     pub(super) outage: Option<Failure>,
     /// The newest timestamp of each tenant's series.
     pub(super) newest: HashMap<(usize, u32), i64>,
-    pub(super) stored: BTreeSet<u32>,
-    pub(super) requests: usize,
+    /// When each item was first stored.
+    pub(super) stored: BTreeMap<u32, Instant>,
+    /// The time, items and result of every request.
+    pub(super) requests: Vec<(Instant, Vec<u32>, Verdict)>,
     random: StdRng,
 }
 
@@ -184,8 +193,8 @@ impl ModelBackend {
             items: Vec::new(),
             outage: None,
             newest: HashMap::new(),
-            stored: BTreeSet::new(),
-            requests: 0,
+            stored: BTreeMap::new(),
+            requests: Vec::new(),
             random: StdRng::seed_from_u64(seed),
         };
         Self {
@@ -196,12 +205,24 @@ impl ModelBackend {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap()
+        // The requests are printed after a failure, which may have poisoned the lock.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The status and message with which a limit rejects this item, if one does.
+    pub(super) fn limit(&self, item: &Item) -> Option<(u16, &'static str)> {
+        let series_max = self.behaviour.series_max?;
+        match self.protocol {
+            _ if item.series < series_max => None,
+            Protocol::OtlpTraces => Some((400, "trace ids must be 128 bit")),
+            Protocol::Loki => Some((429, "Maximum active stream limit exceeded")),
+            _ if self.behaviour.rolls_back => None,
+            _ => Some((400, "limit exceeded (err-mimir-max-series-per-user)")),
+        }
     }
 
     fn receive(&self, ids: &[u32]) -> Verdict {
         let mut state = self.state();
-        state.requests += 1;
         let items: Vec<Item> = ids.iter().map(|id| state.items[*id as usize]).collect();
         let has_poison = items.iter().any(|item| item.is_poison);
         match state
@@ -213,35 +234,50 @@ impl ModelBackend {
             Some(Failure::Status(status)) => return self.respond(status, "no", items.len()),
             None => {}
         }
+        if self
+            .behaviour
+            .items_max
+            .is_some_and(|max| items.len() > max)
+        {
+            return self.respond(413, "request body too large", items.len());
+        }
         // How far an item may be behind its series. A repeat of the newest one is always accepted.
-        let (window, error) = match self.protocol {
-            Protocol::OtlpTraces => (i64::MAX, ""),
-            Protocol::Loki => (3_600_000, "entry too far behind"),
-            _ if self.behaviour.rolls_back => (0, "out of order sample"),
-            _ => (0, "rejected (err-mimir-sample-out-of-order)"),
+        let (window, too_old, rolls_back) = match self.protocol {
+            Protocol::OtlpTraces => (i64::MAX, "", true),
+            Protocol::Loki => (3_600_000, "entry too far behind", false),
+            _ if self.behaviour.rolls_back => (0, "out of order sample", true),
+            _ => (0, "rejected (err-mimir-sample-out-of-order)", false),
         };
-        let (mut newest, mut valid) = (state.newest.clone(), Vec::new());
+        // Only the first error is reported.
+        let (mut newest, mut valid, mut error) = (state.newest.clone(), Vec::new(), None);
         for item in &items {
             let newest = newest
                 .entry((item.tenant, item.series))
                 .or_insert(item.time);
-            if *newest - item.time <= window {
+            let order_error = (*newest - item.time > window).then_some((400, too_old));
+            if let Some(rejection) = self.limit(item).or(order_error) {
+                // Prometheus silently discards samples that are out of order within the request.
+                let stored = state.newest.get(&(item.tenant, item.series));
+                if !(rolls_back && window == 0) || stored.is_some_and(|stored| item.time < *stored)
+                {
+                    error.get_or_insert(rejection);
+                }
+            } else {
                 *newest = item.time.max(*newest);
                 valid.push(item.id);
             }
         }
-        let is_valid = valid.len() == items.len();
-        if is_valid || !self.behaviour.rolls_back {
+        if error.is_none() || !rolls_back {
             state.newest = newest;
-            state.stored.extend(valid);
+            for id in valid {
+                state.stored.entry(id).or_insert_with(Instant::now);
+            }
         }
         if state.random.random_bool(self.behaviour.lost_responses) {
-            Verdict::no_answer("connection reset")
-        } else if is_valid {
-            self.respond(200, "", items.len())
-        } else {
-            self.respond(400, error, items.len())
+            return Verdict::no_answer("connection reset");
         }
+        let (status, message) = error.unwrap_or((200, ""));
+        self.respond(status, message, items.len())
     }
 
     /// Classifies a response as the protocol's exporter does.
@@ -276,6 +312,8 @@ impl Destination for ModelBackend {
             let delay = self.behaviour.latency.mul_f64(self.state().random.random());
             tokio::time::sleep(delay).await;
             let verdict = self.receive(&ids);
+            let request = (Instant::now(), ids, verdict.clone());
+            self.state().requests.push(request);
             tokio::time::sleep(self.behaviour.latency - delay).await;
             verdict
         })

@@ -1,41 +1,72 @@
-//! A gateway under test: an intake that fans out to several senders on a real WAL.
+//! A gateway under test: a source, an optional stateful stage and several senders on a real WAL.
 
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
-use bytes::Bytes;
-use tokio::{task::JoinSet, time::Instant};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 
-use super::backend::{Item, ModelBackend, Protocol};
+use super::{
+    backend::{Item, ModelBackend, Protocol},
+    clock,
+    fan_out::{FanOut, SharedHistory, batch},
+    stage::{Holding, Stage},
+};
 use crate::{
-    batch::{
-        Batch, ConsumeFuture, Consumer, Context, MemoryBudget, Otlp, Payload, QueueKey, Staged,
-        Tenant,
-    },
+    batch::{MemoryBudget, QueueKey, Tenant},
     delivery::{DeadLetters, Intake, Pauses, Selection, Sender, Settings},
     graph::ComponentContext,
     services::Services,
     telemetry::Logs,
 };
 
-pub(super) struct Gateway {
+/// The queue that stands for other data in the WAL.
+const BALLAST: &str = "ballast";
+
+/// Everything in front of the destinations.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pipeline {
     pub(super) protocol: Protocol,
+    /// Whether the source cannot wait, like a scrape.
+    pub(super) is_scraped: bool,
+    pub(super) stage: Option<Holding>,
+    pub(super) wal_budget: Option<u64>,
+}
+
+pub(super) struct Gateway {
+    pub(super) pipeline: Pipeline,
     pub(super) destinations: Vec<(Arc<ModelBackend>, Settings)>,
     /// The IDs of the items that were acknowledged to their client.
     pub(super) acknowledged: BTreeSet<u32>,
+    pub(super) history: SharedHistory,
     pub(super) services: Services,
     pub(super) pauses: Arc<Pauses>,
     options: wal::Options,
-    senders: Vec<Arc<Sender>>,
-    tasks: JoinSet<Result<(), String>>,
-    stop: CancellationToken,
+    running: Option<Running>,
     /// The timestamp of the latest batch, in milliseconds.
-    time: i64,
+    pub(super) time: i64,
     _directory: tempfile::TempDir,
+}
+
+/// The components of one configuration.
+struct Running {
+    intake: Intake,
+    stage: Option<Arc<Stage>>,
+    fan_out: Arc<FanOut>,
+    /// The tasks of the stage and those of the senders, in the order in which they are stopped.
+    tasks: [Tasks; 2],
+}
+
+#[derive(Default)]
+struct Tasks {
+    set: JoinSet<Result<(), String>>,
+    stop: CancellationToken,
 }
 
 /// The totals of one destination's queues.
@@ -47,22 +78,15 @@ pub(super) struct Totals {
     pub(super) dropped: HashMap<String, u64>,
 }
 
-/// Stages one body for every sender.
-struct FanOut(Vec<Arc<Sender>>, QueueKey, Bytes);
-
-impl Consumer for FanOut {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move {
-            let mut staged = Staged::nothing();
-            for sender in &self.0 {
-                staged.merge(
-                    sender
-                        .stage_body(self.1.clone(), self.2.clone(), batch.items())
-                        .await?,
-                );
-            }
-            Ok(staged)
-        })
+impl Pipeline {
+    /// A receiver that feeds the destinations directly.
+    pub(super) fn direct(protocol: Protocol) -> Self {
+        Self {
+            protocol,
+            is_scraped: false,
+            stage: None,
+            wal_budget: None,
+        }
     }
 }
 
@@ -78,8 +102,11 @@ impl Totals {
 }
 
 fn open(options: &wal::Options) -> Services {
-    let services = Services::new(MemoryBudget::new(1 << 30), Logs::start());
-    services.open(wal::Wal::open(options.clone()).unwrap());
+    let wal = wal::Wal::open(options.clone()).unwrap();
+    assert!(wal.recovery().damage.is_empty(), "{:?}", wal.recovery());
+    clock::wait_for(&wal);
+    let services = Services::new(MemoryBudget::new(1 << 30), Logs::unstarted());
+    services.open(wal);
     services
 }
 
@@ -89,83 +116,149 @@ fn name(destination: usize) -> String {
 
 impl Gateway {
     pub(super) fn start(
-        protocol: Protocol,
+        pipeline: Pipeline,
         destinations: Vec<(Arc<ModelBackend>, Settings)>,
-        wal_budget: Option<u64>,
     ) -> Self {
         let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
         let directory = directory.unwrap();
-        let mut options = wal::Options::new(directory.path()).within(16 << 20);
-        (options.budget_bytes, options.disk_reserve_bytes) = (wal_budget, 0);
+        let options = wal::Options {
+            budget_bytes: pipeline.wal_budget,
+            disk_reserve_bytes: 0,
+            memtable_bytes: 1 << 20,
+            linger: Duration::ZERO,
+            ..wal::Options::new(directory.path())
+        };
         let mut gateway = Self {
-            protocol,
+            pipeline,
             destinations,
             acknowledged: BTreeSet::new(),
+            history: SharedHistory::default(),
             services: open(&options),
             pauses: Arc::default(),
             options,
-            senders: Vec::new(),
-            tasks: JoinSet::new(),
-            stop: CancellationToken::new(),
+            running: None,
             time: 0,
             _directory: directory,
         };
-        gateway.start_senders();
+        gateway.start_components();
         gateway
     }
 
-    fn start_senders(&mut self) {
-        self.stop = CancellationToken::new();
-        self.senders.clear();
+    pub(super) fn start_components(&mut self) {
+        let ctx = |id: &str| ComponentContext::alone(id, self.services.clone());
+        let (protocol, mut tasks) = (self.pipeline.protocol, <[Tasks; 2]>::default());
+        let mut senders = Vec::new();
         for (index, (backend, settings)) in self.destinations.iter().enumerate() {
-            let ctx = ComponentContext::alone(&name(index), self.services.clone());
-            let (family, name) = (self.protocol.family(), ctx.id().clone());
+            let ctx = ctx(&name(index));
+            let (family, name) = (protocol.family(), ctx.id().clone());
             let sender = Sender::of(family, name, ctx, settings.clone(), backend.clone());
-            let (sender, stop) = (Arc::new(sender.sharing(&self.pauses)), self.stop.clone());
-            self.senders.push(sender.clone());
-            self.tasks.spawn(async move { sender.run(stop).await });
+            let (sender, stop) = (
+                Arc::new(sender.sharing(&self.pauses)),
+                tasks[1].stop.clone(),
+            );
+            senders.push(sender.clone());
+            tasks[1].set.spawn(async move { sender.run(stop).await });
+        }
+        let fan_out = Arc::new(FanOut {
+            protocol,
+            senders,
+            services: self.services.clone(),
+            history: self.history.clone(),
+        });
+        let stage = self.pipeline.stage.map(|holding| {
+            let stage = Arc::new(Stage::new(ctx("processor.p"), holding, fan_out.clone()));
+            let run = stage.clone().run(tasks[0].stop.clone());
+            tasks[0].set.spawn(run);
+            stage
+        });
+        let mut intake = Intake::new(&ctx("receiver.r"));
+        if self.pipeline.is_scraped {
+            intake = intake.without_backpressure();
+        }
+        self.running = Some(Running {
+            intake,
+            stage,
+            fan_out,
+            tasks,
+        });
+    }
+
+    /// Stops the components in dependency order, as a reload or a shutdown does.
+    pub(super) async fn stop_components(&mut self) {
+        for mut tasks in self.running.take().unwrap().tasks {
+            tasks.stop.cancel();
+            while let Some(ended) = tasks.set.join_next().await {
+                ended.unwrap().unwrap();
+            }
         }
     }
 
-    async fn stop_senders(&mut self) {
-        self.stop.cancel();
-        while let Some(ended) = self.tasks.join_next().await {
-            ended.unwrap().unwrap();
-        }
+    /// Abandons all work in progress, and the progress that the WAL has not written yet.
+    pub(super) async fn kill(&mut self) {
+        self.running = None;
+        // Aborted tasks end when the runtime next polls them.
+        sleep(Duration::from_millis(1)).await;
+        self.services.log().clone().abort();
     }
 
-    /// Replaces the senders, as a configuration reload does.
-    pub(super) async fn reload(&mut self) {
-        self.stop_senders().await;
-        self.start_senders();
-    }
-
-    /// Restarts the process. A crash abandons the requests in flight.
-    pub(super) async fn restart(&mut self, is_crash: bool) {
-        if is_crash {
-            self.tasks.shutdown().await;
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        } else {
-            self.services.shutdown().begin_drain();
-            self.stop_senders().await;
-        }
+    /// Starts a new process, after the old one was stopped or killed. A full disk stays full until
+    /// the next restart.
+    pub(super) fn restart(&mut self, is_disk_full: bool) {
         self.services.log().clone().close();
+        self.options.disk_reserve_bytes = if is_disk_full { u64::MAX } else { 0 };
         self.services = open(&self.options);
-        self.start_senders();
+        self.start_components();
+    }
+
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.options.disk_reserve_bytes > 0
+    }
+
+    /// Uses up the rest of the WAL's budget.
+    pub(super) async fn fill_wal(&self) {
+        let wal = self.services.log();
+        let (Some(budget), false) = (self.pipeline.wal_budget, self.is_disk_full()) else {
+            return;
+        };
+        // The remainder is for the record's header.
+        let bytes = budget.saturating_sub(wal.room().0 + 72);
+        let append = wal::Append {
+            queues: (&wal.queue(BALLAST, wal::QueueLimits::default()).unwrap()).into(),
+            record: wal::Record {
+                payload: vec![0; bytes as usize].into(),
+                attributes: bytes::Bytes::new(),
+                items: 1,
+                accepted_at: SystemTime::now(),
+            },
+        };
+        let result = wal.commit(vec![append]).await;
+        assert!(
+            matches!(result, Ok(()) | Err(wal::CommitError::LogFull)),
+            "{result:?}"
+        );
+    }
+
+    /// Undoes [`Gateway::fill_wal`].
+    pub(super) fn free_wal(&self) {
+        let wal = self.services.log();
+        if wal.find_queue(BALLAST).is_some() && !self.is_disk_full() {
+            wal.remove_queue(BALLAST).unwrap();
+        }
     }
 
     pub(super) async fn stop(mut self) {
-        self.stop_senders().await;
-        self.services.log().clone().close();
+        self.stop_components().await;
+        self.services.log().clone().abort();
     }
 
-    /// Submits one item for each of these series, all with the next timestamp.
+    /// Submits one item for each of these series, all with the next timestamp. Returns the IDs if
+    /// the batch was acknowledged.
     pub(super) async fn submit(
         &mut self,
         tenant: usize,
         series: impl IntoIterator<Item = u32>,
         mut is_poison: impl FnMut(u32) -> bool,
-    ) {
+    ) -> Option<Vec<u32>> {
         self.time += 1000;
         let first = self.destinations[0].0.state().items.len() as u32;
         let item = |(id, series)| Item {
@@ -179,33 +272,29 @@ impl Gateway {
         for (backend, _) in &self.destinations {
             backend.state().items.extend(&items);
         }
-        let (signal, body) = (self.protocol.signal(), self.protocol.encode(&items));
+        let protocol = self.pipeline.protocol;
         let tenant = Tenant::new(&format!("t{tenant}")).unwrap();
-        let key = QueueKey {
-            signal: signal.into(),
-            tenant: tenant.clone(),
+        let batch = batch(
+            protocol,
+            tenant,
+            items.len() as u64,
+            protocol.encode(&items),
+        );
+        let running = self.running.as_ref().unwrap();
+        let result = match &running.stage {
+            Some(stage) => running.intake.submit(&stage.backlog, batch).await.map(drop),
+            None => running.fan_out.submit(&running.intake, batch).await,
         };
-        let batch = Batch {
-            context: Context {
-                tenant,
-                ..Context::default()
-            },
-            payload: Payload::Otlp(Otlp::plain(signal, items.len() as u64, body.clone())),
-        };
-        let intake = Intake::new(&ComponentContext::alone(
-            "receiver.r",
-            self.services.clone(),
-        ));
-        // The paused clock stands still while a blocking task runs, here until the commit is done.
-        let (_hold, released) = std::sync::mpsc::channel::<()>();
-        tokio::task::spawn_blocking(move || released.recv_timeout(Duration::from_secs(1)));
-        match intake
-            .submit(&FanOut(self.senders.clone(), key, body), batch)
-            .await
-        {
-            Ok(_) => self.acknowledged.extend(items.iter().map(|item| item.id)),
-            Err(refusal) => assert!(refusal.is_retryable(), "{refusal:?}"),
+        if let Err(refusal) = result {
+            assert!(
+                refusal.is_retryable(),
+                "a shortage is a permanent error: {refusal}"
+            );
+            return None;
         }
+        let ids: Vec<u32> = items.iter().map(|item| item.id).collect();
+        self.acknowledged.extend(&ids);
+        Some(ids)
     }
 
     /// Makes a destination's backend reject everything submitted so far for a tenant's series, as if
@@ -235,6 +324,12 @@ impl Gateway {
         totals
     }
 
+    /// Whether the stateful stage and all destinations have empty queues.
+    pub(super) fn is_drained(&self) -> bool {
+        let mut queues = self.services.log().queues().into_iter();
+        queues.all(|queue| queue.items == 0 || QueueKey::parse(&queue.name).is_none())
+    }
+
     /// The IDs of the items in a destination's dead letters.
     pub(super) async fn dead_letters(&self, destination: usize) -> BTreeSet<u32> {
         let selection = Selection {
@@ -246,24 +341,30 @@ impl Gateway {
             .await;
         let letters = kept.unwrap().into_iter().flat_map(|kept| kept.letters);
         letters
-            .flat_map(|letter| self.protocol.decode(&letter.plain().unwrap()))
+            .flat_map(|letter| self.pipeline.protocol.decode(&letter.plain().unwrap()))
             .collect()
     }
 
-    /// The acknowledged items, apart from poison, that a destination's backend has not stored.
+    /// The valid, acknowledged items that a destination's backend has not stored.
     pub(super) fn missing(&self, destination: usize) -> BTreeSet<u32> {
-        let state = self.destinations[destination].0.state();
-        let unstored = self.acknowledged.difference(&state.stored).copied();
-        unstored
-            .filter(|id| !state.items[*id as usize].is_poison)
+        let backend = &self.destinations[destination].0;
+        let state = backend.state();
+        let is_missing = |id: &u32| {
+            let item = &state.items[*id as usize];
+            !state.stored.contains_key(id) && !item.is_poison && backend.limit(item).is_none()
+        };
+        self.acknowledged
+            .iter()
+            .copied()
+            .filter(is_missing)
             .collect()
     }
 
     /// Waits up to this long, on the paused clock, and returns whether the condition came true.
     pub(super) async fn wait(&self, limit: Duration, condition: impl Fn(&Self) -> bool) -> bool {
-        let deadline = Instant::now() + limit;
-        while !condition(self) && Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(100)).await;
+        let start = Instant::now();
+        while !condition(self) && start.elapsed() < limit {
+            sleep(Duration::from_millis(100) + start.elapsed() / 8).await;
         }
         condition(self)
     }

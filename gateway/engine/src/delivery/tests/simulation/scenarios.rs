@@ -1,6 +1,20 @@
 //! Fixed scenarios on the simulated gateway, one for each guarantee of the send path.
 
-use super::*;
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::sleep;
+
+use super::{
+    MINUTE,
+    backend::{Behaviour, Failure, ModelBackend, Protocol},
+    clock,
+    gateway::{Gateway, Pipeline},
+    plan::AMBIGUOUS,
+};
+use crate::{
+    batch::Merging,
+    delivery::{QueueSettings, QueueSize, tests::settings},
+};
 
 const METRICS: [Protocol; 2] = [Protocol::RemoteWrite, Protocol::OtlpMetrics];
 
@@ -9,6 +23,8 @@ const MIMIR: Behaviour = Behaviour {
     on_poison: Failure::Status(500),
     lost_responses: 0.0,
     latency: Duration::from_millis(40),
+    items_max: None,
+    series_max: None,
 };
 
 /// A gateway with one destination, which sends each batch as a request unless it `merges`.
@@ -21,7 +37,10 @@ fn start(protocol: Protocol, behaviour: Behaviour, merges: bool) -> (Gateway, Ar
         ..QueueSettings::default()
     });
     (
-        Gateway::start(protocol, vec![(backend.clone(), settings)], None),
+        Gateway::start(
+            Pipeline::direct(protocol),
+            vec![(backend.clone(), settings)],
+        ),
         backend,
     )
 }
@@ -30,188 +49,341 @@ async fn drain(gateway: &Gateway) {
     let is_drained = gateway
         .wait(5 * MINUTE, |gateway| gateway.totals(0).queued == 0)
         .await;
-    assert!(is_drained, "{:?} {:?}", gateway.protocol, gateway.totals(0));
+    assert!(
+        is_drained,
+        "{:?} {:?}",
+        gateway.pipeline.protocol,
+        gateway.totals(0)
+    );
 }
 
 fn is_unhealthy(gateway: &Gateway, message: &str) -> bool {
     format!("{:?}", gateway.pauses).contains(message)
 }
 
-#[tokio::test(start_paused = true)]
-async fn metric_backlog_is_stored_in_order() {
-    let _clock = steady(20);
-    for protocol in METRICS {
-        for failure in [Failure::ConnectionRefused, Failure::Status(503)] {
-            let (mut gateway, backend) = start(protocol, MIMIR, false);
-            backend.state().outage = Some(failure);
-            for _ in 0..40 {
-                gateway.submit(0, 0..100, |_| false).await;
+#[test]
+fn metric_backlog_is_stored_in_order() {
+    clock::run(async {
+        for protocol in METRICS {
+            for failure in [Failure::ConnectionRefused, Failure::Status(503)] {
+                let (mut gateway, backend) = start(protocol, MIMIR, false);
+                backend.state().outage = Some(failure);
+                for _ in 0..40 {
+                    gateway.submit(0, 0..100, |_| false).await;
+                }
+                sleep(MINUTE).await;
+                backend.state().outage = None;
+                drain(&gateway).await;
+                assert_eq!(gateway.missing(0).len(), 0, "{protocol:?} {failure:?}");
+                assert_eq!(gateway.totals(0).delivered, 4000);
+                gateway.stop().await;
             }
-            sleep(MINUTE).await;
-            backend.state().outage = None;
-            drain(&gateway).await;
-            assert_eq!(gateway.missing(0).len(), 0, "{protocol:?} {failure:?}");
-            assert_eq!(gateway.totals(0).delivered, 4000);
-            gateway.stop().await;
         }
-    }
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn poison_requests_block_nothing_else() {
-    let _clock = steady(20);
-    for protocol in Protocol::ALL {
-        for (number, on_poison) in AMBIGUOUS.into_iter().enumerate() {
-            let behaviour = Behaviour { on_poison, ..MIMIR };
-            let (mut gateway, _) = start(protocol, behaviour, number % 2 == 0);
-            for _ in 0..12 {
-                gateway.submit(0, [9], |_| true).await;
+#[test]
+fn poison_requests_block_nothing_else() {
+    clock::run(async {
+        for protocol in Protocol::ALL {
+            for (number, on_poison) in AMBIGUOUS.into_iter().enumerate() {
+                let behaviour = Behaviour { on_poison, ..MIMIR };
+                let (mut gateway, _) = start(protocol, behaviour, number % 2 == 0);
+                for _ in 0..12 {
+                    gateway.submit(0, [9], |_| true).await;
+                }
+                for batch in 0..12 {
+                    gateway.submit(0, 0..5, |series| series == batch).await;
+                }
+                let context = format!("{protocol:?} {on_poison:?}");
+                let has_all = gateway
+                    .wait(2 * MINUTE, |gateway| gateway.missing(0).is_empty())
+                    .await;
+                assert!(
+                    has_all,
+                    "{context}: {:?} {:?}",
+                    gateway.missing(0),
+                    gateway.totals(0)
+                );
+                // Poison becomes a dead letter only while the backend accepts other data.
+                for _ in 0..30 {
+                    gateway.submit(0, 0..5, |_| false).await;
+                    sleep(Duration::from_secs(1)).await;
+                }
+                drain(&gateway).await;
+                assert_eq!(gateway.dead_letters(0).await.len(), 17, "{context}");
+                gateway.stop().await;
             }
-            for batch in 0..12 {
-                gateway.submit(0, 0..5, |series| series == batch).await;
-            }
-            let context = format!("{protocol:?} {on_poison:?}");
-            let has_all = gateway
-                .wait(2 * MINUTE, |gateway| gateway.missing(0).is_empty())
-                .await;
-            assert!(
-                has_all,
-                "{context}: {:?} {:?}",
-                gateway.missing(0),
-                gateway.totals(0)
-            );
-            // Poison becomes a dead letter only while the backend accepts other data.
-            for _ in 0..30 {
-                gateway.submit(0, 0..5, |_| false).await;
-                sleep(Duration::from_secs(1)).await;
-            }
-            drain(&gateway).await;
-            assert_eq!(gateway.dead_letters(0).await.len(), 17, "{context}");
-            gateway.stop().await;
         }
-    }
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn poison_sample_does_not_block_its_own_series() {
-    let _clock = steady(20);
-    let (mut gateway, _) = start(Protocol::RemoteWrite, MIMIR, false);
-    for batch in 0..10 {
-        gateway.submit(0, [0], |_| batch == 0).await;
-    }
-    drain(&gateway).await;
-    assert_eq!(gateway.missing(0).len(), 0);
-    assert_eq!(gateway.dead_letters(0).await, [0].into());
-    gateway.stop().await;
+#[test]
+fn poison_sample_does_not_block_its_own_series() {
+    clock::run(async {
+        let (mut gateway, _) = start(Protocol::RemoteWrite, MIMIR, false);
+        for batch in 0..10 {
+            gateway.submit(0, [0], |_| batch == 0).await;
+        }
+        drain(&gateway).await;
+        assert_eq!(gateway.missing(0).len(), 0);
+        assert_eq!(gateway.dead_letters(0).await, [0].into());
+        gateway.stop().await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn backend_that_rejects_everything_pauses_the_queue() {
-    let _clock = steady(20);
-    let (mut gateway, backend) = start(Protocol::OtlpTraces, MIMIR, true);
-    backend.state().outage = Some(Failure::Status(400));
-    for _ in 0..4 {
-        gateway.submit(0, 0..500, |_| false).await;
-    }
-    sleep(2 * MINUTE).await;
-    assert!(
-        is_unhealthy(&gateway, "rejects all data"),
-        "{:?}",
-        gateway.pauses
-    );
-    assert!(
-        backend.state().requests < 600,
-        "{}",
-        backend.state().requests
-    );
-    backend.state().outage = None;
-    drain(&gateway).await;
-    assert_eq!(gateway.totals(0).delivered, 2000);
-    assert!(!is_unhealthy(&gateway, "rejects"));
-    gateway.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn stalled_queue_is_unhealthy_until_it_delivers() {
-    let _clock = steady(500);
-    let (mut gateway, backend) = start(Protocol::Loki, MIMIR, true);
-    backend.state().outage = Some(Failure::ConnectionRefused);
-    gateway.submit(0, [0], |_| false).await;
-    let is_stalled = |gateway: &Gateway| is_unhealthy(gateway, "has delivered nothing");
-    assert!(!gateway.wait(4 * MINUTE, is_stalled).await);
-    assert!(gateway.wait(2 * MINUTE, is_stalled).await);
-    backend.state().outage = None;
-    assert!(
-        gateway
-            .wait(2 * MINUTE, |gateway| !is_stalled(gateway))
-            .await
-    );
-    gateway.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn overtaken_backlog_becomes_dead_letters_and_is_not_counted_as_delivered() {
-    let _clock = steady(20);
-    for (protocol, rolls_back) in METRICS
-        .into_iter()
-        .flat_map(|one| [(one, false), (one, true)])
-    {
-        let (mut gateway, backend) = start(
-            protocol,
-            Behaviour {
-                rolls_back,
-                ..MIMIR
-            },
-            true,
+#[test]
+fn backend_that_rejects_everything_pauses_the_queue() {
+    clock::run(async {
+        let (mut gateway, backend) = start(Protocol::OtlpTraces, MIMIR, true);
+        backend.state().outage = Some(Failure::Status(400));
+        for _ in 0..4 {
+            gateway.submit(0, 0..500, |_| false).await;
+        }
+        sleep(2 * MINUTE).await;
+        assert!(
+            is_unhealthy(&gateway, "rejects all data"),
+            "{:?}",
+            gateway.pauses
         );
-        backend.state().outage = Some(Failure::ConnectionRefused);
-        for batch in 0..6 {
-            gateway.submit(0, 0..4, |_| false).await;
-            if batch == 2 {
-                gateway.overtake(0, 0, 4);
-            }
-        }
-        assert!(gateway.wait(MINUTE, |_| backend.state().requests > 2).await);
-        gateway.restart(false).await;
+        assert!(
+            backend.state().requests.len() < 600,
+            "{}",
+            backend.state().requests.len()
+        );
         backend.state().outage = None;
         drain(&gateway).await;
-        let (totals, context) = (gateway.totals(0), format!("{protocol:?} {rolls_back}"));
-        assert_eq!(gateway.missing(0), (0..12).collect(), "{context}");
+        assert_eq!(gateway.totals(0).delivered, 2000);
+        assert!(!is_unhealthy(&gateway, "rejects"));
+        gateway.stop().await;
+    });
+}
+
+#[test]
+fn stalled_queue_is_unhealthy_until_it_delivers() {
+    clock::run(async {
+        let (mut gateway, backend) = start(Protocol::Loki, MIMIR, true);
+        backend.state().outage = Some(Failure::ConnectionRefused);
+        gateway.submit(0, [0], |_| false).await;
+        let is_stalled = |gateway: &Gateway| is_unhealthy(gateway, "has delivered nothing");
+        assert!(!gateway.wait(4 * MINUTE, is_stalled).await);
+        assert!(gateway.wait(2 * MINUTE, is_stalled).await);
+        backend.state().outage = None;
         assert!(
             gateway
-                .dead_letters(0)
+                .wait(2 * MINUTE, |gateway| !is_stalled(gateway))
                 .await
-                .is_superset(&gateway.missing(0)),
-            "{context}"
-        );
-        assert!(
-            totals.delivered <= 12 && totals.dropped_for("replayed") == 0,
-            "{context} {totals:?}"
         );
         gateway.stop().await;
-    }
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn drain_cancels_backoff_and_batch_wait() {
-    let _clock = steady(20);
-    for is_down in [true, false] {
-        let backend = Arc::new(ModelBackend::new(Protocol::Loki, MIMIR, 0));
-        backend.state().outage = is_down.then_some(Failure::ConnectionRefused);
-        let mut settings = settings();
-        (settings.retry.initial, settings.retry.max) = (60 * MINUTE, 60 * MINUTE);
-        settings.queue.as_mut().unwrap().merging = Some(Merging {
-            items: 100,
-            items_max: 0,
-            wait_milliseconds: if is_down { 0 } else { 3_600_000 },
-        });
-        let mut gateway = Gateway::start(Protocol::Loki, vec![(backend.clone(), settings)], None);
-        gateway.submit(0, [0], |_| false).await;
-        sleep(MINUTE / 2).await;
-        backend.state().outage = None;
-        assert_eq!(gateway.totals(0).queued, 1);
-        gateway.services.shutdown().begin_drain();
+#[test]
+fn overtaken_backlog_becomes_dead_letters_and_is_not_counted_as_delivered() {
+    clock::run(async {
+        for (protocol, rolls_back) in METRICS
+            .into_iter()
+            .flat_map(|one| [(one, false), (one, true)])
+        {
+            let (mut gateway, backend) = start(
+                protocol,
+                Behaviour {
+                    rolls_back,
+                    ..MIMIR
+                },
+                true,
+            );
+            backend.state().outage = Some(Failure::ConnectionRefused);
+            for batch in 0..6 {
+                gateway.submit(0, 0..4, |_| false).await;
+                if batch == 2 {
+                    gateway.overtake(0, 0, 4);
+                }
+            }
+            assert!(
+                gateway
+                    .wait(MINUTE, |_| backend.state().requests.len() > 2)
+                    .await
+            );
+            gateway.stop_components().await;
+            gateway.restart(false);
+            backend.state().outage = None;
+            drain(&gateway).await;
+            let (totals, context) = (gateway.totals(0), format!("{protocol:?} {rolls_back}"));
+            assert_eq!(gateway.missing(0), (0..12).collect(), "{context}");
+            assert!(
+                gateway
+                    .dead_letters(0)
+                    .await
+                    .is_superset(&gateway.missing(0)),
+                "{context}"
+            );
+            assert!(
+                totals.delivered <= 12 && totals.dropped_for("replayed") == 0,
+                "{context} {totals:?}"
+            );
+            gateway.stop().await;
+        }
+    });
+}
+
+#[test]
+fn drain_cancels_backoff_and_batch_wait() {
+    clock::run(async {
+        for is_down in [true, false] {
+            let backend = Arc::new(ModelBackend::new(Protocol::Loki, MIMIR, 0));
+            backend.state().outage = is_down.then_some(Failure::ConnectionRefused);
+            let mut settings = settings();
+            (settings.retry.initial, settings.retry.max) = (60 * MINUTE, 60 * MINUTE);
+            settings.queue.as_mut().unwrap().merging = Some(Merging {
+                items: 100,
+                items_max: 0,
+                wait_milliseconds: if is_down { 0 } else { 3_600_000 },
+            });
+            let mut gateway = Gateway::start(
+                Pipeline::direct(Protocol::Loki),
+                vec![(backend.clone(), settings)],
+            );
+            gateway.submit(0, [0], |_| false).await;
+            sleep(MINUTE / 2).await;
+            backend.state().outage = None;
+            assert_eq!(gateway.totals(0).queued, 1);
+            gateway.services.shutdown().begin_drain();
+            drain(&gateway).await;
+            gateway.stop().await;
+        }
+    });
+}
+
+#[test]
+fn partly_rejected_series_is_not_delivered_when_an_older_series_explains_the_error() {
+    clock::run(async {
+        for (protocol, restarts) in METRICS.into_iter().zip([false, true]) {
+            let (mut gateway, backend) = start(protocol, MIMIR, true);
+            // This request fails, so that the following ones are merged.
+            backend.state().outage = Some(Failure::ConnectionRefused);
+            gateway.submit(0, [2], |_| false).await;
+            sleep(Duration::from_millis(100)).await;
+            gateway.submit(0, [0], |_| false).await;
+            gateway.submit(0, [1], |_| false).await;
+            gateway.overtake(0, 0, 2);
+            gateway.submit(0, [1], |_| false).await;
+            if restarts {
+                gateway.stop_components().await;
+                gateway.restart(false);
+            }
+            backend.state().outage = None;
+            drain(&gateway).await;
+            assert_eq!(gateway.missing(0), [1, 2].into(), "{protocol:?}");
+            assert_eq!(gateway.dead_letters(0).await, [1, 2].into(), "{protocol:?}");
+            assert_eq!(gateway.totals(0).delivered, 2, "{protocol:?}");
+            gateway.stop().await;
+        }
+    });
+}
+
+#[test]
+fn older_samples_are_not_merged_behind_newer_ones() {
+    clock::run(async {
+        for protocol in METRICS {
+            let prometheus = Behaviour {
+                rolls_back: true,
+                ..MIMIR
+            };
+            let (mut gateway, backend) = start(protocol, prometheus, true);
+            backend.state().outage = Some(Failure::ConnectionRefused);
+            gateway.submit(0, [1], |_| false).await;
+            sleep(Duration::from_millis(100)).await;
+            for time in [20_000, 10_000] {
+                gateway.time = time;
+                gateway.submit(0, [0], |_| false).await;
+            }
+            backend.state().outage = None;
+            drain(&gateway).await;
+            assert_eq!(gateway.dead_letters(0).await, [2].into(), "{protocol:?}");
+            assert_eq!(gateway.totals(0).delivered, 2, "{protocol:?}");
+            gateway.stop().await;
+        }
+    });
+}
+
+#[test]
+fn samples_overtaken_during_an_ambiguous_outage_become_dead_letters() {
+    clock::run(async {
+        for rolls_back in [false, true] {
+            let behaviour = Behaviour {
+                rolls_back,
+                ..MIMIR
+            };
+            let (mut gateway, backend) = start(Protocol::RemoteWrite, behaviour, true);
+            backend.state().outage = Some(Failure::Status(502));
+            for _ in 0..3 {
+                gateway.submit(0, 0..4, |_| false).await;
+            }
+            sleep(MINUTE).await;
+            gateway.overtake(0, 0, 4);
+            backend.state().outage = None;
+            drain(&gateway).await;
+            assert_eq!(gateway.dead_letters(0).await, (0..12).collect());
+            gateway.stop().await;
+        }
+    });
+}
+
+#[test]
+fn shard_that_is_unavailable_for_a_minute_causes_no_dead_letters() {
+    clock::run(async {
+        let on_poison = Failure::Status(503);
+        let (mut gateway, backend) = start(Protocol::Loki, Behaviour { on_poison, ..MIMIR }, true);
+        for _ in 0..30 {
+            gateway.submit(0, 0..2, |series| series == 0).await;
+            sleep(Duration::from_secs(2)).await;
+        }
+        for item in &mut backend.state().items {
+            item.is_poison = false;
+        }
         drain(&gateway).await;
+        assert_eq!(gateway.totals(0).delivered, 60);
         gateway.stop().await;
-    }
+    });
+}
+
+#[test]
+fn overtaken_samples_become_dead_letters_if_a_reload_interrupts_their_verification() {
+    clock::run(async {
+        let (mut gateway, backend) = start(Protocol::RemoteWrite, MIMIR, true);
+        gateway.time = 60_000;
+        gateway.overtake(0, 0, 8);
+        gateway.time = 0;
+        gateway.submit(0, 0..8, |_| false).await;
+        while backend.state().requests.is_empty() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        gateway.stop_components().await;
+        assert_eq!(gateway.totals(0).queued, 8);
+        gateway.start_components();
+        drain(&gateway).await;
+        assert_eq!(gateway.dead_letters(0).await, (0..8).collect());
+        gateway.stop().await;
+    });
+}
+
+#[test]
+fn poison_item_does_not_keep_a_bounded_queue_full() {
+    clock::run(async {
+        for protocol in Protocol::ALL {
+            let (mut gateway, _) = start(protocol, MIMIR, true);
+            gateway.stop_components().await;
+            gateway.destinations[0].1.queue.as_mut().unwrap().size = QueueSize::Requests(1);
+            gateway.start_components();
+            gateway.submit(0, 0..8, |series| series >= 4).await;
+            assert!(
+                gateway.wait(15 * MINUTE, Gateway::is_drained).await,
+                "{protocol:?}"
+            );
+            assert_eq!(gateway.dead_letters(0).await, (4..8).collect());
+            assert_eq!(gateway.totals(0).delivered, 4);
+            gateway.stop().await;
+        }
+    });
 }

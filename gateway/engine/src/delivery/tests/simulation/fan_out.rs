@@ -1,0 +1,110 @@
+//! Commits a batch to all destinations, and records which of them received it.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::{Arc, Mutex},
+};
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::backend::Protocol;
+use crate::{
+    batch::{
+        Batch, ConsumeFuture, Consumer, Context, Otlp, Payload, QueueKey, Refusal, Staged, Tenant,
+    },
+    delivery::{Intake, Sender},
+    ledger::Outcome,
+    services::Services,
+};
+
+/// The ledger reasons for data that one destination of a fan-out misses.
+const MISS_REASONS: [&str; 2] = ["queue_full", "log_full"];
+
+pub(super) struct FanOut {
+    pub(super) protocol: Protocol,
+    pub(super) senders: Vec<Arc<Sender>>,
+    pub(super) services: Services,
+    pub(super) history: SharedHistory,
+}
+
+/// What was committed to the destinations, over all restarts.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    /// When each item was last committed.
+    pub(super) committed: HashMap<u32, Instant>,
+    /// The items that the ledger counted as missed, by destination.
+    pub(super) missed: HashMap<usize, BTreeSet<u32>>,
+}
+
+pub(super) type SharedHistory = Arc<Mutex<History>>;
+
+/// Wraps a request of any protocol. Nothing between the source and the senders decodes it.
+pub(super) fn batch(protocol: Protocol, tenant: Tenant, items: u64, body: Bytes) -> Batch {
+    Batch {
+        context: Context {
+            tenant,
+            ..Context::default()
+        },
+        payload: Payload::Otlp(Otlp::plain(protocol.signal(), items, body)),
+    }
+}
+
+fn body(batch: &Batch) -> Bytes {
+    batch.payload.otlp().unwrap().bytes().unwrap()
+}
+
+impl FanOut {
+    /// Submits a batch. Calls for one tenant must not overlap.
+    pub(super) async fn submit(&self, intake: &Intake, batch: Batch) -> Result<(), Refusal> {
+        let (ids, tenant) = (
+            self.protocol.decode(&body(&batch)),
+            batch.context.tenant.clone(),
+        );
+        let before = self.missed_items(&tenant);
+        intake.submit(self, batch).await?;
+        let (mut history, now) = (self.history.lock().unwrap(), Instant::now());
+        history.committed.extend(ids.iter().map(|id| (*id, now)));
+        for (index, after) in self.missed_items(&tenant).into_iter().enumerate() {
+            if after > before[index] {
+                assert_eq!(after - before[index], ids.len() as u64);
+                history.missed.entry(index).or_default().extend(&ids);
+            }
+        }
+        Ok(())
+    }
+
+    /// The ledger's count of missed items for each destination.
+    fn missed_items(&self, tenant: &Tenant) -> Vec<u64> {
+        let (ledger, signal) = (self.services.ledger(), self.protocol.signal());
+        let missed = |sender: &Arc<Sender>| {
+            let counter =
+                |reason| ledger.tally(&sender.name(), signal, tenant, Outcome::Dropped(reason));
+            MISS_REASONS
+                .map(|reason| counter(reason).unwrap().get())
+                .iter()
+                .sum::<u64>()
+        };
+        self.senders.iter().map(missed).collect()
+    }
+}
+
+impl Consumer for FanOut {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(async move {
+            let key = QueueKey {
+                signal: batch.signal(),
+                tenant: batch.context.tenant.clone(),
+            };
+            let (body, mut staged) = (body(&batch), Staged::nothing());
+            for sender in &self.senders {
+                staged.merge(
+                    sender
+                        .stage_body(key.clone(), body.clone(), batch.items())
+                        .await?,
+                );
+            }
+            Ok(staged)
+        })
+    }
+}

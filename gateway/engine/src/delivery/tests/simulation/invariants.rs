@@ -1,0 +1,92 @@
+//! The invariants that hold for each destination once its queues have drained.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::{
+    backend::Failure,
+    gateway::Gateway,
+    plan::{FaultKind, Plan},
+};
+use crate::delivery::OnFull;
+
+/// The longest time from the commit of an item until a healthy backend has stored it. It includes
+/// a reload, which waits for the requests of the other destinations.
+const LAG_MAX: Duration = Duration::from_secs(15);
+
+pub(super) async fn check(plan: &Plan, gateway: &Gateway, index: usize) {
+    let destination = &plan.destinations[index];
+    let (totals, dead_letters) = (gateway.totals(index), gateway.dead_letters(index).await);
+    let stored_at = gateway.destinations[index].0.state().stored.clone();
+    let stored: BTreeSet<u32> = stored_at.keys().copied().collect();
+    let history = gateway.history.lock().unwrap();
+    let missed = history.missed.get(&index).cloned().unwrap_or_default();
+    let context = format!("destination {index}: {totals:?}");
+
+    // Every acknowledged item is stored, is a dead letter, or was dropped by a rule.
+    let evicted = totals.dropped_for("budget_");
+    let may_miss = destination.on_full().is_some()
+        || plan.pipeline.is_scraped && plan.pipeline.wal_budget.is_some();
+    let may_evict = destination.on_full() == Some(OnFull::DropOldest);
+    assert!(
+        (may_miss || missed.is_empty()) && (may_evict || evicted == 0),
+        "dropped without a rule; missed {missed:?}; {context}"
+    );
+    // Dead letters are dropped, and counted, if the WAL stays full.
+    let replayed = totals.dropped_for("replayed");
+    let explained = evicted + replayed + totals.dropped_for("dead_lettered");
+    let discarded = totals.dropped.values().sum::<u64>() - explained;
+    assert!(
+        plan.has_shortage() || discarded == 0,
+        "dropped without a rule; {context}"
+    );
+    let queued = &gateway.acknowledged - &missed;
+    let lost = &(&queued - &stored) - &dead_letters;
+    assert!(
+        lost.len() as u64 <= evicted + discarded,
+        "lost {lost:?}; {context}"
+    );
+
+    // The ledger equals what the backend stored, apart from items whose outcome it calls unknown.
+    // After a kill, a stateful stage forwards records again whose acknowledgement was lost.
+    let duplicates = totals.accepted - queued.len() as u64;
+    let may_duplicate = plan.has_kills && plan.pipeline.stage.is_some();
+    assert!(may_duplicate || duplicates == 0, "queued twice; {context}");
+    // A dead letter may be stored too, by an attempt whose outcome was not recorded.
+    let uncertain = replayed + evicted + discarded + (&stored & &dead_letters).len() as u64;
+    let ledger = totals.delivered.saturating_sub(duplicates)..=totals.delivered + uncertain;
+    assert!(
+        ledger.contains(&(stored.len() as u64)),
+        "the ledger differs from the {} stored items; {context}",
+        stored.len()
+    );
+
+    // These faults cost nothing. The others may turn valid items into dead letters.
+    let is_harmless = match destination.fault {
+        FaultKind::None | FaultKind::LostResponses => true,
+        FaultKind::Outages(Failure::ConnectionRefused | Failure::Status(429)) => true,
+        FaultKind::Outages(Failure::Status(400)) | FaultKind::Overtaken => false,
+        FaultKind::Outages(_) => plan.pipeline.protocol.signal() != protos::Signal::Metrics,
+    };
+    if is_harmless && (plan.poison == 0.0 || destination.fault == FaultKind::None) {
+        let valid = &(&gateway.missing(index) - &missed) & &dead_letters;
+        assert!(
+            valid.is_empty(),
+            "valid items are dead letters: {valid:?}; {context}"
+        );
+    }
+
+    // The lag of a healthy destination does not depend on the others.
+    if plan.is_healthy(index) {
+        assert!(
+            plan.has_kills || totals.delivered == stored.len() as u64,
+            "the ledger of a healthy destination is not exact; {context}"
+        );
+        for (id, stored_at) in stored_at {
+            let lag = stored_at.saturating_duration_since(history.committed[&id]);
+            assert!(
+                lag <= LAG_MAX,
+                "a healthy destination lags by {lag:?} at item {id}; {context}"
+            );
+        }
+    }
+}

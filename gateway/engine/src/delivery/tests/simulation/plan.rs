@@ -1,0 +1,155 @@
+//! Derives a pipeline, its backends and the kinds of faults from a seed.
+
+use std::time::Duration;
+
+use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+
+use super::{
+    backend::{Behaviour, Failure, Protocol},
+    gateway::Pipeline,
+    stage::Holding,
+};
+use crate::{
+    batch::Merging,
+    delivery::{OnFull, QueueSettings, QueueSize, Settings, tests::settings},
+};
+
+/// Failures that do not tell poison data from an outage.
+pub(super) const AMBIGUOUS: [Failure; 5] = [
+    Failure::Status(403),
+    Failure::Status(500),
+    Failure::Status(502),
+    Failure::Status(503),
+    Failure::ConnectionReset,
+];
+
+/// The kind of fault that one destination has during a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FaultKind {
+    None,
+    Outages(Failure),
+    LostResponses,
+    /// Outages, during which another writer sends newer samples.
+    Overtaken,
+}
+
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) pipeline: Pipeline,
+    pub(super) tenants: usize,
+    pub(super) series: u32,
+    /// The share of items that are poison.
+    pub(super) poison: f64,
+    pub(super) has_kills: bool,
+    /// Whether the disk is full after some restarts.
+    pub(super) has_full_disk: bool,
+    pub(super) destinations: Vec<DestinationPlan>,
+}
+
+#[derive(Debug)]
+pub(super) struct DestinationPlan {
+    pub(super) fault: FaultKind,
+    pub(super) behaviour: Behaviour,
+    pub(super) settings: Settings,
+}
+
+fn one_of<T: Copy>(random: &mut StdRng, choices: &[T]) -> T {
+    *choices.choose(random).unwrap()
+}
+
+impl Plan {
+    pub(super) fn new(random: &mut StdRng) -> Self {
+        let pipeline = Pipeline {
+            protocol: one_of(random, &Protocol::ALL),
+            is_scraped: random.random_bool(0.25),
+            stage: random.random_bool(0.35).then(|| Holding {
+                interval: Duration::from_millis(one_of(random, &[300, 3000, 30_000])),
+                records_max: one_of(random, &[1, 8]),
+            }),
+            wal_budget: random
+                .random_bool(0.3)
+                .then(|| one_of(random, &[2 << 10, 8 << 10])),
+        };
+        let (has_kills, has_poison) = (random.random_bool(0.3), random.random_bool(0.25));
+        // After an attempt with an unknown outcome, rejected samples count as `replayed`.
+        let may_overtake =
+            pipeline.protocol.signal() == protos::Signal::Metrics && !has_kills && !has_poison;
+        let destinations = (0..random.random_range(1..=3))
+            .map(|_| DestinationPlan::new(random, may_overtake))
+            .collect();
+        Self {
+            pipeline,
+            tenants: random.random_range(1..=3),
+            series: random.random_range(1..=8),
+            poison: if has_poison { 0.02 } else { 0.0 },
+            has_kills,
+            has_full_disk: random.random_bool(0.1),
+            destinations,
+        }
+    }
+
+    /// Whether the WAL may run out of space.
+    pub(super) fn has_shortage(&self) -> bool {
+        self.has_full_disk || self.pipeline.wal_budget.is_some()
+    }
+
+    /// Whether a destination's backend stores everything that it is sent.
+    pub(super) fn is_healthy(&self, destination: usize) -> bool {
+        let destination = &self.destinations[destination];
+        destination.fault == FaultKind::None
+            && destination.behaviour.series_max.is_none()
+            && self.poison == 0.0
+    }
+}
+
+impl DestinationPlan {
+    fn new(random: &mut StdRng, may_overtake: bool) -> Self {
+        let fault = match random.random_range(0..8) {
+            0 | 1 => FaultKind::None,
+            2 => FaultKind::LostResponses,
+            3 | 4 if may_overtake => FaultKind::Overtaken,
+            3 => FaultKind::Outages(Failure::ConnectionRefused),
+            4 => FaultKind::Outages(Failure::Status(one_of(random, &[400, 429]))),
+            5 => FaultKind::Outages(Failure::ConnectionRefused),
+            _ => FaultKind::Outages(one_of(random, &AMBIGUOUS)),
+        };
+        // Mimir reports only its first error, so a limit would hide that it was overtaken.
+        let has_limit = random.random_bool(0.15) && fault != FaultKind::Overtaken;
+        let behaviour = Behaviour {
+            rolls_back: random.random_bool(0.5),
+            on_poison: one_of(random, &AMBIGUOUS),
+            lost_responses: if fault == FaultKind::LostResponses {
+                0.1
+            } else {
+                0.0
+            },
+            latency: Duration::from_millis(random.random_range(1..80)),
+            items_max: random.random_bool(0.15).then(|| random.random_range(4..20)),
+            series_max: has_limit.then(|| random.random_range(3..8)),
+        };
+        let mut settings = settings();
+        settings.retry.initial = Duration::from_millis(random.random_range(30..2000));
+        settings.retry.max = Duration::from_secs(one_of(random, &[5, 300]));
+        let mut queue = QueueSettings {
+            consumers: random.random_range(1..=10),
+            merging: random.random_bool(0.5).then_some(Merging::NONE),
+            ..QueueSettings::default()
+        };
+        if random.random_bool(0.2) {
+            queue.size = one_of(random, &[QueueSize::Requests(5), QueueSize::Items(20)]);
+            queue.budget.on_full = one_of(random, &[OnFull::Refuse, OnFull::DropOldest]);
+        }
+        settings.queue = Some(queue);
+        Self {
+            fault,
+            behaviour,
+            settings,
+        }
+    }
+
+    /// The policy of the queue's configured limit, if it has one.
+    pub(super) fn on_full(&self) -> Option<OnFull> {
+        let queue = self.settings.queue.as_ref()?;
+        (queue.size != QueueSize::Unbounded).then_some(queue.budget.on_full)
+    }
+}
