@@ -1,7 +1,10 @@
 //! Opens the WAL, commits to it and closes it.
 
+pub(crate) mod appender;
 pub(crate) mod cleaner;
+pub(crate) mod counter;
 pub(crate) mod eviction;
+pub(crate) mod fair_share;
 pub(crate) mod fetch;
 pub(crate) mod group;
 pub(crate) mod linger;
@@ -9,6 +12,7 @@ pub(crate) mod manage;
 pub(crate) mod metrics;
 pub(crate) mod queue;
 pub(crate) mod reader;
+pub(crate) mod reopen;
 pub(crate) mod reservation;
 pub(crate) mod shared;
 pub(crate) mod stats;
@@ -27,11 +31,11 @@ use tokio::sync::oneshot;
 use crate::error::{CommitError, Error, OpenError};
 use crate::format::record::{Draft, HEADER, LARGE, Record};
 use crate::format::segment;
-use crate::index::counters::PersistentCounter;
 use crate::index::dedup::{Committed, RequestKey};
 use crate::index::dispatch::Reading;
-use crate::index::fair_share::Pool;
+use crate::index::pool::Pool;
 use crate::log::cleaner::Cleaner;
+use crate::log::counter::PersistentCounter;
 use crate::log::group::Submission;
 use crate::log::queue::{Admission, Position, Queue, QueueSet};
 use crate::log::reservation::MemoryReservation;

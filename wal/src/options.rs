@@ -3,9 +3,23 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::log::fetch::AHEAD_BYTES;
-use crate::store::appender::SEGMENTS;
-use crate::store::tuning::TABLE_BYTES;
+/// The total read-ahead of one read's iterators. There are two iterators per stream, and one stream
+/// per set of destinations.
+pub(crate) const AHEAD_BYTES: usize = 16 << 20;
+
+/// The number of segment files.
+pub(crate) const SEGMENTS: usize = 4;
+
+/// The block cache shared by all column families. Records are read once and sequentially, so it
+/// only serves metadata and range deletions.
+pub(crate) const BLOCK_CACHE_BYTES: usize = 8 << 20;
+
+/// The limit on open data files. A 10 GB backlog has thousands, and each needs a descriptor.
+pub(crate) const OPEN_FILES: i32 = 256;
+
+/// The memory for the cache and the indexes of all open files. A 64 MiB file with 32 KiB blocks has
+/// a 60 kB index.
+const TABLE_BYTES: usize = BLOCK_CACHE_BYTES + OPEN_FILES as usize * (60 << 10);
 
 /// The largest commit. RocksDB accepts values of up to 4 GiB, but a commit is held in memory about
 /// four times (caller, group, memtable, log buffer).

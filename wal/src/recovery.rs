@@ -15,7 +15,6 @@ pub(crate) mod load;
 pub(crate) mod logfile;
 pub(crate) mod quarantine;
 pub(crate) mod rebuild;
-pub(crate) mod reopen;
 pub(crate) mod replay;
 pub(crate) mod salvage;
 
@@ -28,22 +27,23 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::OpenError;
+use crate::format::frame::Changes;
 use crate::format::metadata::{FORMAT, MetadataKey};
 use crate::format::record::{RecordKey, Stored};
 use crate::format::version;
 use crate::index::Index;
 use crate::index::counts::Counts;
 use crate::index::dedup::Deduplicator;
+use crate::log::appender::Appender;
 use crate::options::Options;
 use crate::recovery::corruption::Corruption;
 use crate::recovery::replay::Replayed;
 use crate::recovery::salvage::Salvage;
-use crate::store::appender::Appender;
 use crate::store::disk::sync_directory;
 use crate::store::high_watermark::HighWatermark;
 use crate::store::lock::{Lock, LockError};
 use crate::store::read_watermark::ReadWatermark;
-use crate::store::{Changes, RecoveryMode, Store, StoreError};
+use crate::store::{RecoveryMode, Store, StoreError};
 
 /// The result of recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -305,7 +305,7 @@ fn open_store(
         if headless {
             break;
         }
-        match Store::open(&path, options, care).and_then(Store::probe) {
+        match Store::open(&path, options, care).and_then(probe) {
             Ok(store) => {
                 recovery.unreadable_files = care == RecoveryMode::Tolerant;
                 return Ok(store);
@@ -475,4 +475,10 @@ fn has_data(path: &Path, mark: &HighWatermark) -> bool {
             || name.ends_with(".log")
             || name.starts_with("MANIFEST") && mark.was_found()
     })
+}
+
+/// Checks that the store's metadata parses and that its files are readable.
+fn probe(store: Store) -> Result<Store, StoreError> {
+    load::parse(store.notes()?)?;
+    store.probe()
 }

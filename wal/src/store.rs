@@ -7,7 +7,6 @@
 //! written once instead of to the log and then to a file. A bulk file is valid only once a batch
 //! with its metadata follows.
 
-pub(crate) mod appender;
 pub(crate) mod buffer;
 pub(crate) mod checkpoint;
 pub(crate) mod disk;
@@ -32,6 +31,7 @@ use rocksdb::{
 };
 use tokio::time::Instant;
 
+use crate::format::frame::Changes;
 use crate::format::metadata::{KEYS, MetadataKey};
 use crate::format::record::{RecordKey, Stored};
 use crate::options::Options;
@@ -96,18 +96,6 @@ impl From<rocksdb::Error> for StoreError {
             message,
         }
     }
-}
-
-/// A batch that is applied atomically.
-#[derive(Debug, Default)]
-pub(crate) struct Changes {
-    pub(crate) records: Vec<Stored>,
-    pub(crate) notes: Vec<(MetadataKey, Vec<u8>)>,
-    pub(crate) forgotten: Vec<MetadataKey>,
-    /// Streams, and the sequences `from..to` to delete in each.
-    pub(crate) trims: Vec<(u32, u64, u64)>,
-    /// Deletes the deduplication keys of groups below this sequence.
-    pub(crate) keys_below: Option<u64>,
 }
 
 /// An open RocksDB.
@@ -332,9 +320,8 @@ impl Store {
         Ok(self.db.delete_range_cf(self.notes_family(), [0], [b'a'])?)
     }
 
-    /// Checks that the files needed by every read are readable and that the metadata parses.
+    /// Checks that the files needed by every read are readable.
     pub(crate) fn probe(self) -> Result<Self, StoreError> {
-        crate::recovery::load::parse(self.notes()?)?;
         for family in [self.notes_family(), self.records()] {
             let end = RecordKey::new(u32::MAX, u64::MAX);
             Scan::new(&self.db, family, end, None, 0).place()?;

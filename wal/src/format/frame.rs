@@ -15,7 +15,6 @@ use std::ops::Range;
 use crate::format::fields::{Reader, Writer};
 use crate::format::metadata::MetadataKey;
 use crate::format::record::{LARGE, RecordKey, Stored};
-use crate::store::Changes;
 
 /// The alignment of direct I/O, which is a multiple of every common sector size.
 pub(crate) const BLOCK: usize = 4096;
@@ -29,6 +28,18 @@ const COVERED: usize = 12;
 
 /// Bytes in the index for each record: stream (4), sequence (8), offset in the frame (8) and length (4).
 const ENTRY: usize = 24;
+
+/// A batch that is applied atomically.
+#[derive(Debug, Default)]
+pub(crate) struct Changes {
+    pub(crate) records: Vec<Stored>,
+    pub(crate) notes: Vec<(MetadataKey, Vec<u8>)>,
+    pub(crate) forgotten: Vec<MetadataKey>,
+    /// Streams, and the sequences `from..to` to delete in each.
+    pub(crate) trims: Vec<(u32, u64, u64)>,
+    /// Deletes the deduplication keys of groups below this sequence.
+    pub(crate) keys_below: Option<u64>,
+}
 
 /// The position of a frame in the sequence of frames.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

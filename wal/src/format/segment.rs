@@ -229,8 +229,8 @@ impl Written {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::frame::Changes;
     use crate::format::metadata::MetadataKey;
-    use crate::store::Changes;
 
     fn append(segment: &mut Segment, number: u64) {
         let changes = Changes {

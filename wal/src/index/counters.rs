@@ -7,26 +7,16 @@
 //! disk is full.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-
-use crate::log::shared::Shared;
 
 /// Marks a counter whose on-disk value is unknown.
 const UNKNOWN: u64 = u64::MAX;
 
-/// A named counter in a WAL. Cheap to clone; all handles with one name share the counter.
-#[derive(Clone)]
-pub struct PersistentCounter {
-    pub(crate) cell: Arc<Cell>,
-    pub(crate) shared: Arc<Shared>,
-}
-
 /// The shared value of a counter.
 #[derive(Debug)]
 pub(crate) struct Cell {
-    name: Box<str>,
+    pub(crate) name: Box<str>,
     count: AtomicU64,
 }
 
@@ -35,32 +25,6 @@ pub(crate) struct Cell {
 pub(crate) struct PersistentCounters {
     cells: Vec<(u32, Arc<Cell>, u64)>,
     by_name: BTreeMap<Box<str>, usize>,
-}
-
-// === impl PersistentCounter ===
-
-impl PersistentCounter {
-    /// The counter's name.
-    pub fn name(&self) -> &str {
-        &self.cell.name
-    }
-
-    /// The value, accumulated across restarts.
-    pub fn get(&self) -> u64 {
-        self.cell.get()
-    }
-
-    /// Increments the counter.
-    pub fn add(&self, count: u64) {
-        self.cell.add(count);
-        self.shared.nudge_counts();
-    }
-}
-
-impl fmt::Debug for PersistentCounter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PersistentCounter({:?}, {})", self.name(), self.get())
-    }
 }
 
 // === impl Cell ===

@@ -16,7 +16,7 @@ use crate::index::dispatch::Reading;
 use crate::log::metrics::Metrics;
 use crate::log::reservation::MemoryReservation;
 use crate::log::shared::Shared;
-use crate::options::READ_CHUNK_BYTES_MIN;
+use crate::options::{AHEAD_BYTES, READ_CHUNK_BYTES_MIN};
 use crate::recovery::corruption::Corruption;
 use crate::store::scan::Scan;
 use crate::store::{Store, StoreError};
@@ -24,10 +24,6 @@ use crate::store::{Store, StoreError};
 /// The number of read threads. With two, one can read while the other copies; more would only
 /// contend.
 const READ_THREADS: usize = 2;
-
-/// The total read-ahead of one read's iterators. There are two iterators per stream, and one stream
-/// per set of destinations.
-pub(crate) const AHEAD_BYTES: usize = 16 << 20;
 
 /// After corruption, this many records are looked up individually before an iterator is tried
 /// again. Each lookup takes a few microseconds.

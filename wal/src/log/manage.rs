@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::Error;
+use crate::format::frame::Changes;
 use crate::format::metadata::{MetadataKey, encode_members};
 use crate::log::stats::{self, QueueStats};
 use crate::log::writer::Writer;
 use crate::options::QueueLimits;
-use crate::store::Changes;
 
 /// The drop reason for the pending items of a removed queue.
 const REMOVED: &str = "removed";

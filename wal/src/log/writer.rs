@@ -15,22 +15,23 @@ use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
 use crate::error::{CommitError, Error};
+use crate::format::frame::Changes;
 use crate::format::metadata::{MetadataKey, encode_tally};
 use crate::format::record::{Stored, to_millis};
 use crate::index::dedup::{self, Committed, Deduplicator};
 use crate::index::trim::Trimmer;
+use crate::log::appender::Appender;
 use crate::log::group::{Group, Submission};
 use crate::log::linger::Linger;
 use crate::log::metrics::Metrics;
+use crate::log::reopen::ReopenState;
 use crate::log::shared::Shared;
 use crate::log::stats::QueueStats;
 use crate::options::{FULL_DELAY, PROGRESS_DELAY, QueueLimits};
-use crate::recovery::reopen::ReopenState;
-use crate::store::appender::Appender;
+use crate::store::StoreError;
 use crate::store::disk::Space;
 use crate::store::high_watermark::HighWatermark;
 use crate::store::metadata_backup;
-use crate::store::{Changes, StoreError};
 
 /// A request to the writer.
 pub(crate) enum Job {

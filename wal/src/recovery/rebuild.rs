@@ -7,13 +7,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use crate::format::frame::Changes;
 use crate::format::metadata::{Clock, Head, Progress};
 use crate::format::record::Stored;
 use crate::index::{Index, Stream};
 use crate::recovery::corruption::Corruption;
 use crate::recovery::load::{self, Loaded, MetadataEntry};
 use crate::store::metadata_backup;
-use crate::store::{Changes, Store, StoreError};
+use crate::store::{Store, StoreError};
 
 /// The queue for records whose queues are unknown.
 pub(crate) const RECOVERED: &str = "recovered";

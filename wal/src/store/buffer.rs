@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::format::frame::Changes;
 use crate::format::metadata::MetadataKey;
 use crate::format::record::{RecordKey, Stored};
-use crate::store::Changes;
 
 /// The memory counted for each record in addition to its bytes.
 const OVERHEAD: u64 = size_of::<Stored>() as u64;

@@ -5,10 +5,11 @@
 //! Until it is fsynced, a restart replays the whole segment, and the next checkpoint skips the
 //! records that are already in SST files.
 
+use crate::format::frame::Changes;
 use crate::format::metadata::MetadataKey;
 use crate::format::record::Stored;
 use crate::options::Options;
-use crate::store::{Changes, Store, StoreError};
+use crate::store::{Store, StoreError};
 
 impl Store {
     /// Checkpoints the oldest sealed segment. `next` is the first frame after it; with `None`, the

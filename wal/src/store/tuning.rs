@@ -5,12 +5,8 @@ use rocksdb::{
 };
 
 use crate::format::record::RecordKey;
-use crate::options::Options;
+use crate::options::{BLOCK_CACHE_BYTES, OPEN_FILES, Options};
 use crate::store::RecoveryMode;
-
-/// The block cache shared by all column families. Records are read once and sequentially, so it
-/// only serves metadata and range deletions.
-pub(crate) const BLOCK_CACHE_BYTES: usize = 8 << 20;
 
 /// The block size of data files. Larger records get their own block.
 const BLOCK_BYTES: usize = 32 << 10;
@@ -25,9 +21,6 @@ const NEVER: i32 = 1 << 30;
 
 /// An unreachable threshold for pending compaction bytes.
 const NEVER_BYTES: usize = 1 << 46;
-
-/// The limit on open data files. A 10 GB backlog has thousands, and each needs a descriptor.
-const OPEN_FILES: i32 = 256;
 
 /// The memory shared by a store's column families.
 pub(crate) struct Memory {
@@ -48,10 +41,6 @@ impl Memory {
         Self { cache, memtables }
     }
 }
-
-/// The memory for the cache and the indexes of all open files. A 64 MiB file with 32 KiB blocks has
-/// a 60 kB index.
-pub(crate) const TABLE_BYTES: usize = BLOCK_CACHE_BYTES + OPEN_FILES as usize * (60 << 10);
 
 /// Database-wide options.
 pub(crate) fn database(memory: &Memory, care: RecoveryMode) -> rocksdb::Options {

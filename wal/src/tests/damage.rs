@@ -7,8 +7,9 @@ use std::path::Path;
 
 use super::segments::frames;
 use super::{append, copy, drain, fill, folder, open, options, queue, store_files};
+use crate::format::frame::Changes;
 use crate::format::metadata::{FORMAT, MetadataKey};
-use crate::store::{Changes, RecoveryMode, Store};
+use crate::store::{RecoveryMode, Store};
 use crate::{OpenError, Outcome, Wal, recovery};
 
 /// Flips one bit of a file.

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use super::damage::flip;
 use super::{append, copy, drain, fill, folder, next, number, open, options, queue, store_files};
+use crate::format::frame::Changes;
 use crate::format::frame::{BLOCK, Header, Layout};
 use crate::format::metadata::{MetadataKey, Progress};
 use crate::format::segment::{self, Segment, Written};
-use crate::store::{Changes, RecoveryMode, Store};
+use crate::store::{RecoveryMode, Store};
 use crate::{Outcome, Wal, offline, recovery, recovery::replay};
 
 /// The maximum size of the segments with [`options`].

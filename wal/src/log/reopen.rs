@@ -10,7 +10,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::CommitError;
+use crate::format::frame::Changes;
 use crate::index::dedup::Deduplicator;
+use crate::log::appender::Appender;
 use crate::log::writer::Writer;
 use crate::recovery;
 use crate::recovery::corruption::Corruption;
@@ -19,8 +21,7 @@ use crate::recovery::load::Loaded;
 use crate::recovery::quarantine;
 use crate::recovery::rebuild;
 use crate::recovery::replay;
-use crate::store::appender::Appender;
-use crate::store::{Changes, RecoveryMode, Store, StoreError};
+use crate::store::{RecoveryMode, Store, StoreError};
 
 /// The delay before a failed store is reopened.
 const REST: Duration = Duration::from_millis(250);

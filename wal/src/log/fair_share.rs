@@ -14,10 +14,11 @@
 //! The same rule divides a pool between its queues, except that a single queue stops at 15/16.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 
 use crate::index::Index;
 use crate::index::counts::Counts;
+use crate::index::pool::Pool;
 use crate::index::state::QueueState;
 use crate::log::group::Group;
 
@@ -32,15 +33,6 @@ const SMALL_QUEUES_DIVISOR: u64 = 8;
 
 /// The WAL is nearly full when no more than this fraction of it is free.
 const NEARLY_FULL_DIVISOR: u64 = 8;
-
-/// The group of queues with which a queue competes for space; see [`crate::Queue::join_pool`].
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Pool {
-    /// The queues of one destination.
-    Destination(Arc<str>),
-    /// All queues whose readers commit the data to other queues of the same WAL.
-    Staging,
-}
 
 /// Space used by the queues of one pool.
 #[derive(Clone, Copy, Debug, Default)]

@@ -15,18 +15,16 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::{fs, io};
 
+use crate::format::frame::Changes;
 use crate::format::frame::{Header, Layout};
 use crate::format::segment::{self, Name, Segment};
 use crate::log::metrics::Metrics;
 use crate::log::shared::Shared;
-use crate::options::Options;
+use crate::options::{Options, SEGMENTS};
 use crate::recovery::replay::{Kept, Replayed};
 use crate::store::checkpoint;
 use crate::store::disk::sync_directory;
-use crate::store::{Changes, Store, StoreError};
-
-/// The number of segment files.
-pub(crate) const SEGMENTS: usize = 4;
+use crate::store::{Store, StoreError};
 
 /// The capacity of the copy buffer that is retained between frames.
 const STAGING_KEPT: usize = 1 << 20;
