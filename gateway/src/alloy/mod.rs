@@ -2,6 +2,7 @@
 
 mod arguments;
 mod blocks;
+mod differences;
 mod report;
 
 pub use arguments::{missing, note};

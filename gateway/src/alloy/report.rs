@@ -4,7 +4,7 @@ use std::fmt;
 
 use syntax::{Diagnostics, SourceFile, ast};
 
-use super::arguments::NESTING;
+use super::{arguments::NESTING, differences::known_difference};
 use crate::registry::VOCABULARY;
 
 /// A configured component and its compatibility status.
@@ -22,7 +22,7 @@ enum Compatibility {
     Same,
     /// An improvement over Alloy's component.
     Better(&'static str),
-    /// Diagnostics about its arguments.
+    /// Diagnostics about its arguments, and its known differences.
     Different(Vec<String>),
     /// A suggested alternative.
     Missing(&'static str),
@@ -122,7 +122,8 @@ fn body(
                 && block.span.start <= finding.span.start
                 && finding.span.end <= block.span.end
         });
-        let said: Vec<_> = inside.map(|finding| finding.message.clone()).collect();
+        let mut said: Vec<_> = inside.map(|finding| finding.message.clone()).collect();
+        said.extend(known_difference(&name).map(str::to_owned));
         let fate = if VOCABULARY.has(&name) {
             match (said.is_empty(), about(BETTER, &name)) {
                 (false, _) => Compatibility::Different(said),
