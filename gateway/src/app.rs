@@ -334,6 +334,7 @@ impl App {
         self.services.beside().close().await;
         self.services.listeners().close();
         tokio::join!(self.engine.stop(), self.remote.stop());
+        self.services.tier().stop().await;
         let log = self.services.log().clone();
         let _ = tokio::task::spawn_blocking(move || log.close()).await;
     }

@@ -30,6 +30,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "delivery",
         &[
             "batch",
+            "cluster",
             "graph",
             "ledger",
             "net",

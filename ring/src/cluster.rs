@@ -19,7 +19,8 @@ use crate::{
     inbound::InboundFilter,
     liveness::LivenessTracker,
     member::{
-        self, CERTIFICATE, CLAIM, CONFIGURATION, LOAD, PEER, PINS, STATE, VERSION, WORK, hex,
+        self, CERTIFICATE, CLAIM, CONFIGURATION, HANDOVER, LOAD, PEER, PINS, STATE, VERSION, WORK,
+        hex,
     },
     supervisor::{Supervisor, highest_generation},
     view::MissingMembers,
@@ -183,6 +184,11 @@ impl Cluster {
         self.set(WORK, &work.to_string()).await;
     }
 
+    /// Publishes this member's progress in handing over keys. The format is the caller's.
+    pub async fn set_handover(&self, report: &str) {
+        self.set(HANDOVER, report).await;
+    }
+
     /// Publishes pins, unless this member has already published newer ones.
     pub async fn pin(&self, pins: &Pins) {
         let publish = |chitchat: &mut Chitchat| publish_pins(chitchat.self_node_state(), pins);
@@ -218,6 +224,11 @@ impl Cluster {
     pub async fn leave(&self) {
         self.set_state(State::Leaving).await;
         sleep(LEAVE_NOTICE).await;
+        self.stop().await;
+    }
+
+    /// Stops gossiping. Unless this member is [`State::Leaving`], it looks like a crash to peers.
+    pub async fn stop(&self) {
         self.task.abort();
         self.gossip.stop().await;
     }

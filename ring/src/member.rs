@@ -73,6 +73,7 @@ pub(crate) const VERSION: &str = "version";
 pub(crate) const CONFIGURATION: &str = "configuration";
 pub(crate) const LOAD: &str = "load";
 pub(crate) const WORK: &str = "work";
+pub(crate) const HANDOVER: &str = "handover";
 pub(crate) const PINS: &str = "pins";
 /// The prefix of a claim's key, followed by the component ID.
 pub(crate) const CLAIM: &str = "claim:";
@@ -85,6 +86,9 @@ const VALUE_BYTES_MAX: usize = 512;
 
 /// Maximum size of the pin list: enough for all pins with long member names.
 pub(crate) const PINS_BYTES_MAX: usize = 8192;
+
+/// Maximum size of a handover report.
+const HANDOVER_BYTES_MAX: usize = 4096;
 
 // === impl Member ===
 
@@ -131,6 +135,12 @@ pub(crate) fn state(node: &NodeState) -> State {
 pub(crate) fn pins(node: &NodeState) -> Pins {
     let text = node.get(PINS).filter(|text| text.len() <= PINS_BYTES_MAX);
     text.and_then(|text| text.parse().ok()).unwrap_or_default()
+}
+
+/// The handover report that a member has published.
+pub(crate) fn handover(node: &NodeState) -> Option<&str> {
+    let text = node.get(HANDOVER);
+    text.filter(|text| text.len() <= HANDOVER_BYTES_MAX)
 }
 
 // === impl Claim ===

@@ -39,6 +39,8 @@ pub struct View {
     missing: Vec<String>,
     /// Names used by more than one live process.
     conflicts: Vec<String>,
+    /// The handover reports by name, each with the generation that published it.
+    handovers: BTreeMap<String, (u64, String)>,
     superseded: bool,
     left_out: usize,
 }
@@ -55,11 +57,15 @@ impl View {
             members: BTreeMap::new(),
             missing: Vec::new(),
             conflicts: Vec::new(),
+            handovers: BTreeMap::new(),
             superseded: false,
             left_out: 0,
         };
         // The order decides which members are excluded, so it must be the same on every node.
         processes.sort_unstable_by_key(|process| process.id);
+        for process in &processes {
+            view.update_handover(process);
+        }
         let (alive, dead): (Vec<_>, Vec<_>) =
             processes.into_iter().partition(|process| process.is_alive);
         for generations in alive.chunk_by(|one, next| one.id.node_id == next.id.node_id) {
@@ -89,6 +95,21 @@ impl View {
         }
         view.missing = missing.keys().cloned().collect();
         view
+    }
+
+    /// Replaces the report of an earlier process with the same name, once this one has published its
+    /// own. The report of a process that crashed is out of date.
+    fn update_handover(&mut self, process: &Observation<'_>) {
+        let Some(report) = member::handover(process.state) else {
+            return;
+        };
+        let name: &str = &process.id.node_id;
+        if process.is_alive || member::state(process.state) == State::Leaving {
+            let report = (process.id.generation_id, report.to_owned());
+            self.handovers.insert(name.to_owned(), report);
+        } else if process.was_alive {
+            self.handovers.remove(name);
+        }
     }
 
     /// Adds one member, given the live generations of its name in ascending order. The newest wins,
@@ -176,6 +197,16 @@ impl View {
         Pins::improved(&self.ring(), &work.collect())
     }
 
+    /// The names and handover reports of the live members, and of those that left within about the
+    /// last two minutes, each with whether the process that published it is still a member. See
+    /// [`Cluster::set_handover`](crate::Cluster::set_handover).
+    pub fn handovers(&self) -> impl Iterator<Item = (&str, &str, bool)> {
+        self.handovers.iter().map(|(name, (generation, report))| {
+            let current = self.member(name).map(|member| member.generation);
+            (name.as_str(), report.as_str(), current == Some(*generation))
+        })
+    }
+
     /// Members that became unreachable without leaving.
     pub fn missing(&self) -> &[String] {
         &self.missing
@@ -230,7 +261,7 @@ mod tests {
     use super::*;
     use crate::{
         RingKey,
-        member::{CONFIGURATION, PINS, STATE, VERSION, WORK},
+        member::{CONFIGURATION, HANDOVER, PINS, STATE, VERSION, WORK},
     };
 
     type Node = (ChitchatId, NodeState);
@@ -274,6 +305,28 @@ mod tests {
     fn view(alive: &[Node], silent: &[Node]) -> View {
         let me = node("a", 1, State::Active).0;
         seen_by(&me, alive, silent, &mut MissingMembers::new())
+    }
+
+    #[test]
+    fn handover_report_outlasts_a_restart_but_not_a_crash() {
+        let reporting = |generation, state, report: &str| {
+            let (id, mut values) = node("b", generation, state);
+            values.set(HANDOVER, report);
+            (id, values)
+        };
+        let report = |alive: &[Node], dead: &[Node]| {
+            let view = view(alive, dead);
+            view.handovers()
+                .next()
+                .map(|(_, text, is_member)| (text.to_owned(), is_member))
+        };
+        let left = [reporting(1, State::Leaving, "old")];
+        let back = [reporting(2, State::Active, "new")];
+        assert_eq!(report(&[], &left).unwrap(), ("old".to_owned(), false));
+        let starting = [node("b", 2, State::Joining)];
+        assert_eq!(report(&starting, &left).unwrap(), ("old".to_owned(), false));
+        assert_eq!(report(&back, &left).unwrap(), ("new".to_owned(), true));
+        assert_eq!(report(&[], &[left, back].concat()), None);
     }
 
     #[test]

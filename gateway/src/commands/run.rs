@@ -264,7 +264,9 @@ fn notify_systemd(state: &str) -> io::Result<()> {
 async fn join(options: &RunOptions, services: &Services) -> Result<(), String> {
     if let Some(membership) = membership(&options.cluster, &options.listen)? {
         let (metrics, listeners) = (services.metrics(), services.listeners());
-        services.join(ClusterNode::join(membership, metrics, listeners, services.memory()).await?);
+        let (memory, wal, storage) = (services.memory(), services.log(), &options.storage);
+        let node = ClusterNode::join(membership, metrics, listeners, memory, wal, storage);
+        services.join(node.await?);
     }
     Ok(())
 }

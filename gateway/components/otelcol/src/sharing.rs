@@ -4,7 +4,7 @@ use bytes::Bytes;
 use common::sharding::ShardFormat;
 pub use common::sharding::ShardRouter as Sharing;
 use engine::{
-    batch::{Otlp, Payload, Refusal},
+    batch::{self, Otlp, Payload, Refusal},
     cluster::Workload,
 };
 use protos::{Grain, Resource, Signal, Span};
@@ -86,8 +86,8 @@ fn service(piece: &[u8]) -> RingKey {
 }
 
 impl ShardFormat for Keys {
-    fn is_ordered(&self) -> bool {
-        false
+    fn is_ordered(&self, signal: batch::Signal) -> bool {
+        signal == batch::Signal::Metrics
     }
 
     fn split(

@@ -4,30 +4,34 @@ use std::{
     collections::BTreeMap,
     fmt,
     net::SocketAddr,
+    path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use ring::{
-    Claim, Cluster, Counts, EncryptedUdp, Health, Load, Member, Ring, RingKey, State, View,
+    Claim, Cluster, Counts, EncryptedUdp, GOSSIP_INTERVAL, Health, LEAVE_NOTICE, Load, Member,
+    Ring, RingKey, State, View,
 };
 use tokio::{
     sync::watch,
     task::JoinSet,
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ClusterStatus, Keys, Open, Owners, Ownership, PeerAck, PeerError, PeerHandler, PeerRequest,
-    Seeds, Wait, Workload,
+    ClusterStatus, Keys, Lease, Open, Owners, Ownership, PeerAck, PeerError, PeerHandler,
+    PeerRequest, QueueOrder, Seeds, Wait, Workload,
     admission::Admission,
     audit::{Audit, AuditResult},
     balance,
     events::{Events, log_admission, log_changes, log_size},
     handlers::PeerHandlers,
+    handover::Handovers,
     join::Joiner,
     metrics::ClusterMetrics,
+    order::{DeliveryOrder, Schedule},
     ownership::PreviousRing,
     rpc::{self, PeerClient, PeerServer},
 };
@@ -46,6 +50,13 @@ const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often the key file is checked for changes.
 const KEYS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long a leaving node waits for the others to take over. With the drain, it has to fit the
+/// grace period of Kubernetes.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The file in the storage directory with the times of handovers.
+const HANDOVERS_FILE: &str = "cluster-handovers";
 
 /// Settings for joining a cluster.
 #[derive(Clone, Debug)]
@@ -88,6 +99,9 @@ pub struct ClusterNode {
 struct Node {
     shared: Arc<Shared>,
     client: PeerClient,
+    order: DeliveryOrder,
+    /// Cancelled when the node's components have stopped.
+    stopped: CancellationToken,
     /// Aborted when the last handle is dropped.
     _tasks: JoinSet<()>,
 }
@@ -135,6 +149,8 @@ impl ClusterNode {
         metrics: &Metrics,
         listeners: &Listeners,
         memory: &MemoryBudget,
+        wal: &wal::Wal,
+        storage: &Path,
     ) -> Result<Self, String> {
         let transport = EncryptedUdp::new(options.keys.read().await?);
         let joiner = Joiner {
@@ -193,6 +209,18 @@ impl ClusterNode {
             let cluster = cluster.clone();
             async move { joiner.run(&cluster).await }
         });
+        let (schedule, stopped) = (
+            watch::Sender::<Schedule>::default(),
+            CancellationToken::new(),
+        );
+        let order = DeliveryOrder::new(schedule.subscribe());
+        let handovers = Handovers {
+            cluster: cluster.clone(),
+            wal: wal.clone(),
+            schedule,
+            stopped: stopped.clone(),
+        };
+        tasks.spawn(handovers.run(receiver.clone(), storage.join(HANDOVERS_FILE)));
         let workload = match options.balance_interval {
             Duration::ZERO => Workload::default(),
             window => {
@@ -222,6 +250,8 @@ impl ClusterNode {
         let node = Arc::new(Node {
             client: PeerClient::new(identity, shared.views.clone()),
             shared,
+            order,
+            stopped,
             _tasks: tasks,
         });
         Ok(Self {
@@ -251,6 +281,30 @@ impl ClusterNode {
     /// Subscribes to key ownership.
     pub fn owners(&self) -> watch::Receiver<Arc<Owners>> {
         self.owners.clone()
+    }
+
+    /// Waits until the members agree on the ring, for a few seconds at most, and leases it.
+    pub async fn agreed_owners(&self) -> (Arc<Owners>, Lease) {
+        let mut owners = self.owners();
+        loop {
+            let current = {
+                let current = owners.borrow_and_update();
+                if current.is_agreed() {
+                    return (current.clone(), current.lease());
+                }
+                current.clone()
+            };
+            tokio::select! {
+                () = current.agreed() => {}
+                Ok(()) = owners.changed() => {}
+            }
+        }
+    }
+
+    /// Orders the delivery of a WAL queue with the same queue on other nodes. Returns `None` without
+    /// a cluster, and for signals other than metrics.
+    pub fn queue_order(&self, queue: &str) -> Option<QueueOrder> {
+        self.node.as_ref()?.order.of_queue(queue)
     }
 
     /// The current and previous owner of a key, or `None` without a cluster.
@@ -356,13 +410,37 @@ impl ClusterNode {
         pair.is_some_and(|(me, other)| me.configuration != other.configuration)
     }
 
-    /// Gives up all keys and announces it to the other members. Takes two seconds.
+    /// Gives up all keys and announces it to the other members. Takes two to three seconds.
+    /// Gossip continues until [`ClusterNode::stop`].
     #[boxed]
     pub async fn leave(&self) {
         let Some(node) = &self.node else {
             return;
         };
-        node.shared.cluster.leave().await;
+        node.shared.cluster.set_state(State::Leaving).await;
+        let handed_over = async {
+            let me = node.shared.view().me().to_owned();
+            let has_left = |owners: &Arc<Owners>| {
+                let ring = owners.ring();
+                ring.is_none_or(|ring| !ring.members().contains(&me))
+            };
+            // The channel's sender lives as long as the node.
+            let _ = self.owners().wait_for(has_left).await;
+            self.agreed_owners().await;
+        };
+        let _ = tokio::join!(timeout(LEAVE_TIMEOUT, handed_over), sleep(LEAVE_NOTICE));
+    }
+
+    /// Gossips which metrics remain queued, and stops gossiping. Call it after the drain, while the
+    /// WAL is open. Takes a second.
+    #[boxed]
+    pub async fn stop(&self) {
+        let Some(node) = &self.node else {
+            return;
+        };
+        node.stopped.cancel();
+        sleep(2 * GOSSIP_INTERVAL).await;
+        node.shared.cluster.stop().await;
     }
 
     /// The error, while gossip is down on this node.
@@ -445,8 +523,9 @@ impl Shared {
         });
     }
 
-    /// Updates admission and ownership from a view, and notifies components of a change.
-    async fn apply(&self, view: &Arc<View>) {
+    /// Updates admission and ownership from a view, and notifies components of a change. Returns
+    /// whether there was one.
+    async fn apply(&self, view: &Arc<View>) -> bool {
         let admission = self.admission().next(self.wait, size(view), Instant::now());
         let before = std::mem::replace(
             &mut *self
@@ -462,7 +541,7 @@ impl Shared {
         let current = self.owners.borrow().clone();
         let active = view.active().map(|member| &*member.name);
         if current.is_current(active, view.pins(), is_working(view, admission)) {
-            return;
+            return false;
         }
         let ring = build_ring(view).await;
         if let Some(previous) = current.ring().and_then(|old| PreviousRing::of(old, &ring)) {
@@ -470,6 +549,7 @@ impl Shared {
         }
         self.owners
             .send_replace(Arc::new(owners(view, ring, admission)));
+        true
     }
 }
 
@@ -521,10 +601,12 @@ async fn follow(shared: Arc<Shared>) {
         let view = views.borrow_and_update().clone();
         shared.events.count(&known, &view);
         log_changes(&known, &view);
-        shared.apply(&view).await;
+        let has_changed = shared.apply(&view).await;
         shared.audit(&view);
         known = view;
-        sleep(CHANGES_INTERVAL).await;
+        if has_changed {
+            sleep(CHANGES_INTERVAL).await;
+        }
     }
 }
 

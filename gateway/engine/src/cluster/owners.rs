@@ -1,6 +1,11 @@
 //! Key ownership from this node's point of view.
 
 use ring::{Pins, Ring, RingKey};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{TaskTracker, task_tracker::TaskTrackerToken},
+};
+use xxhash_rust::xxh64::xxh64;
 
 /// A snapshot of key ownership.
 #[derive(Clone, Debug)]
@@ -16,6 +21,16 @@ struct Membership {
     /// Whether this node works on the targets that it owns: the cluster is large enough, and no
     /// newer process has its name.
     is_working: bool,
+    leases: TaskTracker,
+    /// Cancelled once the members have agreed on this ring.
+    agreed: CancellationToken,
+}
+
+/// Held while metrics are accepted according to a snapshot. The next owners of their series start
+/// only when it has been dropped, or after a timeout.
+#[derive(Clone, Debug, Default)]
+pub struct Lease {
+    _token: Option<TaskTrackerToken>,
 }
 
 impl Owners {
@@ -30,6 +45,8 @@ impl Owners {
             me,
             ring,
             is_working,
+            leases: TaskTracker::new(),
+            agreed: CancellationToken::new(),
         });
         Self { membership }
     }
@@ -54,6 +71,46 @@ impl Owners {
         let is_shared =
             members.len() > 1 || members.first().is_some_and(|name| *name != membership.me);
         is_shared.then_some((&*membership.me, &membership.ring))
+    }
+
+    /// Leases this snapshot. Call it while the snapshot is borrowed from its channel, so that it
+    /// cannot have been replaced already.
+    pub fn lease(&self) -> Lease {
+        let _token = self.membership.as_ref().map(|it| it.leases.token());
+        Lease { _token }
+    }
+
+    pub(super) fn is_leased(&self) -> bool {
+        let membership = self.membership.as_ref();
+        membership.is_some_and(|it| !it.leases.is_empty())
+    }
+
+    /// Whether the members have agreed on this ring.
+    pub(super) fn is_agreed(&self) -> bool {
+        let membership = self.membership.as_ref();
+        membership.is_none_or(|it| it.agreed.is_cancelled())
+    }
+
+    /// Waits until they have. This never happens if the snapshot is replaced first.
+    pub(super) async fn agreed(&self) {
+        if let Some(membership) = &self.membership {
+            membership.agreed.cancelled().await;
+        }
+    }
+
+    pub(super) fn set_agreed(&self) {
+        if let Some(membership) = &self.membership {
+            membership.agreed.cancel();
+        }
+    }
+
+    /// A hash that is equal on nodes that compute the same owners.
+    pub(super) fn fingerprint(&self) -> u64 {
+        self.ring().map_or(0, |ring| {
+            let pins = xxh64(ring.pins().to_string().as_bytes(), 0);
+            let members = ring.members().iter();
+            members.fold(pins, |hash, name| xxh64(name.as_bytes(), hash))
+        })
     }
 
     /// Whether this snapshot is still valid for the given active members (sorted by name), pins and

@@ -8,7 +8,7 @@ use std::{
 };
 
 use engine::{
-    cluster::{LoadMeter, PeerRequest, RingKey, Workload},
+    cluster::{Lease, LoadMeter, PeerRequest, RingKey, Workload},
     graph::{ComponentContext, Health},
 };
 use tokio::{
@@ -164,6 +164,7 @@ pub async fn follow<W: Scraper>(
         common,
         workload: share.workload(),
         share,
+        lease: Lease::default(),
         statuses,
         pool,
         stop: stop.clone(),
@@ -205,6 +206,8 @@ struct ScrapeLoops<W: Scraper> {
     common: Arc<W>,
     workload: Workload,
     share: Shard,
+    /// The lease on the ownership by which the loops were started.
+    lease: Lease,
     statuses: Arc<Statuses>,
     pool: Arc<Pool<W::Memory>>,
     stop: CancellationToken,
@@ -229,6 +232,8 @@ struct Running<W> {
     target: Resolved,
     work: Arc<W>,
     released: CancellationToken,
+    /// Set on release. It makes the next owner wait until the last scrape is in the WAL.
+    lease: Option<Lease>,
 }
 
 impl<W> Running<W> {
@@ -260,17 +265,19 @@ impl<W: Scraper> ScrapeLoops<W> {
     /// needed.
     async fn reconcile(&mut self) -> Vec<W::Memory> {
         let keys: Vec<RingKey> = self.wanted.values().map(|wanted| wanted.key).collect();
-        let owned = self.share.take(&keys).await;
+        let (owned, lease) = self.share.take_with_lease(&keys).await;
+        let previous = std::mem::replace(&mut self.lease, lease);
         for (wanted, is_owned) in self.wanted.values_mut().zip(owned) {
             wanted.is_owned = is_owned;
         }
         let others = self.wanted.iter().filter(|(_, wanted)| !wanted.is_owned);
         let others = others.filter_map(|(hash, it)| Some((*hash, self.share.other(it.key)?)));
         self.statuses.set_elsewhere(others.collect());
-        for (hash, running) in &self.running {
+        for (hash, running) in &mut self.running {
             let wanted = self.wanted.get(hash);
             if !wanted.is_some_and(|wanted| running.is(wanted)) {
                 running.released.cancel();
+                running.lease.get_or_insert_with(|| previous.clone());
             }
         }
         let due = self.wanted.iter().filter(|(_, wanted)| wanted.is_owned);
@@ -317,10 +324,12 @@ impl<W: Scraper> ScrapeLoops<W> {
             target: target.clone(),
             work: work.clone(),
             released: released.clone(),
+            lease: None,
         };
         self.running.insert(hash, running);
+        let agreed = self.share.agreed();
         self.tasks.spawn(async move {
-            let memory = watched.follow(memory, &stop, &released).await;
+            let memory = watched.follow(memory, agreed, &stop, &released).await;
             (hash, memory)
         });
         gone
@@ -386,10 +395,12 @@ struct ScrapeLoop<W> {
 
 impl<W: Scraper> ScrapeLoop<W> {
     /// Scrapes until stopped or until the target is released. On release, a scrape in progress
-    /// completes first, because no other node repeats it.
+    /// completes first, because no other node repeats it. The first scrape is delayed until
+    /// `agreed`, so that its samples are newer than those of the previous owner.
     async fn follow(
         &self,
         mut memory: W::Memory,
+        agreed: impl Future<Output = ()>,
         stop: &CancellationToken,
         released: &CancellationToken,
     ) -> W::Memory {
@@ -399,7 +410,14 @@ impl<W: Scraper> ScrapeLoop<W> {
         let mut timer = interval_at(Instant::now() + offset, interval);
         timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut was_up = true;
+        let mut agreed = Some(Box::pin(agreed));
         loop {
+            let due = async {
+                timer.tick().await;
+                if let Some(agreed) = agreed.take() {
+                    agreed.await;
+                }
+            };
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return memory,
@@ -408,7 +426,7 @@ impl<W: Scraper> ScrapeLoop<W> {
                     self.work.inherit(self.hash, &mut memory).await;
                     return memory;
                 }
-                _ = timer.tick() => {}
+                () = due => {}
             }
             self.work.inherit(self.hash, &mut memory).await;
             let time = aligned(clock::milliseconds(), base, interval);

@@ -6,7 +6,7 @@ mod router;
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    cluster::{Claim, ClusterNode, Owners, PeerRequest, RingKey, Workload},
+    cluster::{Claim, ClusterNode, Lease, Owners, PeerRequest, RingKey, Workload},
     graph::{ComponentContext, Health},
 };
 pub use handoff::{Handoff, HandoffInbox, Handoffs, parcel};
@@ -130,16 +130,36 @@ impl Shard {
 
     /// Returns for each key whether this node owns it, and publishes the claim to the cluster.
     pub async fn take(&mut self, keys: &[RingKey]) -> Vec<bool> {
+        self.take_with_lease(keys).await.0
+    }
+
+    /// Like [`Shard::take`]. Keys that move to another node are not worked on there until the lease
+    /// is dropped, if that node waits for [`Shard::agreed`].
+    pub async fn take_with_lease(&mut self, keys: &[RingKey]) -> (Vec<bool>, Lease) {
         let Some((tier, owners)) = &mut self.clustered else {
-            return vec![true; keys.len()];
+            return (vec![true; keys.len()], Lease::default());
         };
-        let owners = owners.borrow_and_update().clone();
+        let (owners, lease) = {
+            let owners = owners.borrow_and_update();
+            (owners.clone(), owners.lease())
+        };
         let owned: Vec<bool> = keys.iter().map(|key| owners.has(*key)).collect();
         let mine = keys.iter().zip(&owned).filter(|(_, is_mine)| **is_mine);
         let mine = Claim::of(mine.map(|(key, _)| *key));
         let all = Claim::of(keys.iter().copied());
         tier.claim(&self.component, mine, all).await;
-        owned
+        (owned, lease)
+    }
+
+    /// Completes when the previous owners of this node's keys have released them, or after a few
+    /// seconds.
+    pub fn agreed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let tier = self.clustered.as_ref().map(|(tier, _)| tier.clone());
+        async move {
+            if let Some(tier) = tier {
+                tier.agreed_owners().await;
+            }
+        }
     }
 
     /// Waits until ownership may have changed.

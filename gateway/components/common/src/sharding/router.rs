@@ -7,10 +7,10 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
-    batch::{Batch, Consumer, Context, Payload, Refusal, Reservation},
+    batch::{self, Batch, Consumer, Context, Payload, Refusal, Reservation},
     cluster::{
-        ClusterNode, Open, Owners, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, Ring,
-        Workload,
+        ClusterNode, Lease, Open, Owners, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest,
+        Ring, Workload,
     },
     delivery::{Accepted, Intake},
     graph::ComponentContext,
@@ -27,11 +27,11 @@ const RING_CHANGE_WAIT: Duration = Duration::from_secs(2);
 
 /// Splits one kind of payload by owner and serialises it for peers.
 pub trait ShardFormat: Send + Sync + 'static {
-    /// Whether the backend rejects data that arrives out of order.
+    /// Whether the backend rejects data of this signal that arrives out of order.
     ///
     /// If so, no other node stores a shard while its owner is unavailable: that node would deliver
     /// it ahead of the owner's backlog. The client is told to retry instead.
-    fn is_ordered(&self) -> bool;
+    fn is_ordered(&self, signal: batch::Signal) -> bool;
 
     /// Splits a payload into one shard per owner, given as an index into [`Ring::members`]. Keys
     /// that can be heavy enough to pin are recorded in `workload`.
@@ -135,7 +135,7 @@ impl ShardRouter {
     /// # Errors
     /// If any shard is refused. Other shards may have been stored.
     pub async fn submit(&self, batch: Batch) -> Result<Accepted, Refusal> {
-        let owners = self.cluster.owners().borrow().clone();
+        let (owners, lease) = self.owners_for(&batch).await;
         let Some((me, ring)) = owners.shared() else {
             return self.store(batch).await;
         };
@@ -144,14 +144,26 @@ impl ShardRouter {
             // The original keeps its compressed form.
             return self.store(batch).await;
         }
-        let tasks = shards.into_iter().map(|(owner, shard)| async move {
+        let leases = std::iter::repeat_n(lease, shards.len());
+        let shards = shards.into_iter().zip(leases);
+        let tasks = shards.map(|((owner, shard), lease)| async move {
             if owner == me {
                 self.store(shard).await
             } else {
-                self.forward(owner, shard).await
+                self.forward(owner, shard, lease).await
             }
         });
         combine(join_all(tasks).await)
+    }
+
+    /// The owners by which to route a batch. Metrics wait until all members use the same ring, so
+    /// that the samples of a series do not alternate between two nodes.
+    async fn owners_for(&self, batch: &Batch) -> (Arc<Owners>, Lease) {
+        if batch.signal() == batch::Signal::Metrics {
+            self.cluster.agreed_owners().await
+        } else {
+            (self.cluster.owners().borrow().clone(), Lease::default())
+        }
     }
 
     fn split<'r>(
@@ -179,7 +191,7 @@ impl ShardRouter {
     }
 
     /// Forwards a shard to its owner or, if that is unreachable, to its owners in the next ring.
-    async fn forward(&self, owner: &str, shard: Batch) -> Result<Accepted, Refusal> {
+    async fn forward(&self, owner: &str, shard: Batch, lease: Lease) -> Result<Accepted, Refusal> {
         let mut owners = self.cluster.owners();
         owners.mark_unchanged();
         let failure = match self.send(owner, &shard).await {
@@ -189,9 +201,10 @@ impl ShardRouter {
         let PeerError::Unreachable(reason) = &failure else {
             return self.handle_failure(owner, shard, failure).await;
         };
+        drop(lease);
         let _ = timeout(RING_CHANGE_WAIT, owners.changed()).await;
         tracing::debug!(component = %self.component, owner, "rerouting a shard: {reason}");
-        let current = owners.borrow_and_update().clone();
+        let (current, _lease) = self.owners_for(&shard).await;
         let Some((me, ring)) = current.shared() else {
             return self.store(shard).await;
         };
@@ -232,7 +245,7 @@ impl ShardRouter {
         };
         let items = shard.items();
         let may_fail_over =
-            !self.format.is_ordered() || self.cluster.runs_other_configuration(owner);
+            !self.format.is_ordered(shard.signal()) || self.cluster.runs_other_configuration(owner);
         if refusal.is_retryable() && may_fail_over {
             let accepted = self.store(shard).await?;
             self.failovers.inc_by(items);

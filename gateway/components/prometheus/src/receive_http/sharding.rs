@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use bytes::Bytes;
 use common::sharding::ShardFormat;
 use engine::{
-    batch::{Payload, Prometheus, Refusal},
+    batch::{self, Payload, Prometheus, Refusal},
     cluster::{Ring, RingKey, Workload},
 };
 use protos::{
@@ -20,7 +20,7 @@ const SERIES_FIELD: u32 = 1;
 pub(super) struct SeriesShards;
 
 impl ShardFormat for SeriesShards {
-    fn is_ordered(&self) -> bool {
+    fn is_ordered(&self, _: batch::Signal) -> bool {
         true
     }
 

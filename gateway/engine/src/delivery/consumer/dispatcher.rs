@@ -64,7 +64,7 @@ impl<'a> Dispatcher<'a> {
         stop: &CancellationToken,
     ) -> End {
         let mut builder = match consumer.queue.reader() {
-            Ok(reader) => RequestBuilder::new(reader),
+            Ok(reader) => RequestBuilder::new(reader, consumer.cluster_order()),
             Err(error) => return End::Unreadable(error.into()),
         };
         let mut this = Self {

@@ -5,9 +5,12 @@ use std::{num::NonZeroU64, time::Duration};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{QueueConsumer, merged_request::MergedRequest, retry::RetryState};
-use crate::delivery::{
-    bisect::{progress::Progress, sub_request::SendState},
-    permits::RequestPermit,
+use crate::{
+    cluster::QueueOrder,
+    delivery::{
+        bisect::{progress::Progress, sub_request::SendState},
+        permits::RequestPermit,
+    },
 };
 
 /// The minimum interval between requests that are not full. At hundreds of small requests per
@@ -43,19 +46,21 @@ struct Partial {
 pub(super) struct RequestBuilder {
     reader: wal::Reader,
     partial: Option<Partial>,
-    /// A record that did not fit into the previous request.
+    /// A record that did not fit into the previous request, or that waits for another node.
     next: Option<wal::Entry>,
     /// When the next request may be sent if it is not full.
     due: Instant,
+    cluster_order: Option<QueueOrder>,
 }
 
 impl RequestBuilder {
-    pub(super) fn new(reader: wal::Reader) -> Self {
+    pub(super) fn new(reader: wal::Reader, cluster_order: Option<QueueOrder>) -> Self {
         Self {
             reader,
             partial: None,
             next: None,
             due: Instant::now(),
+            cluster_order,
         }
     }
 
@@ -66,10 +71,7 @@ impl RequestBuilder {
         state: &mut RetryState,
     ) -> Result<(MergedRequest, Progress, RequestPermit), ReadError> {
         if self.partial.is_none() {
-            let first = match self.next.take() {
-                Some(entry) => entry,
-                None => self.reader.next().await?,
-            };
+            let first = self.first_record(consumer).await?;
             let request = consumer.start_request(&first)?;
             let saved = state.resume(first.position);
             let merging = request.first().merging.or(consumer.settings.merging);
@@ -109,6 +111,19 @@ impl RequestBuilder {
         Ok((request, progress, permit))
     }
 
+    /// Reads the first record of a request, once no other node has older samples to deliver. The wait
+    /// holds no permit, because that node may in turn be waiting for another queue. Cancel safe.
+    async fn first_record(&mut self, consumer: &QueueConsumer) -> Result<wal::Entry, wal::Error> {
+        if self.next.is_none() {
+            self.next = Some(self.reader.next().await?);
+        }
+        if let Some((order, first)) = self.cluster_order.as_mut().zip(self.next.as_ref()) {
+            let queue = consumer.queue.name();
+            order.wait_for_turn(queue, first.record.accepted_at).await;
+        }
+        self.next.take().ok_or(wal::Error::Closed)
+    }
+
     /// Adds records to the partial request until it is complete or its deadline has passed.
     async fn fill(
         &mut self,
@@ -144,7 +159,9 @@ impl RequestBuilder {
             let is_added = match last {
                 Some(last) => entry.position <= last && request.append(&entry).is_ok(),
                 None => {
-                    state.may_merge(request.first_position(), entry.position)
+                    let (first, order) = (request.first().accepted_at, self.cluster_order.as_ref());
+                    order.is_none_or(|order| order.may_merge(first, entry.record.accepted_at))
+                        && state.may_merge(request.first_position(), entry.position)
                         && request.add(&entry, codec, merging)
                 }
             };
@@ -157,6 +174,11 @@ impl RequestBuilder {
 }
 
 impl QueueConsumer {
+    /// The order of this queue among the nodes of a cluster, if it matters.
+    pub(super) fn cluster_order(&self) -> Option<QueueOrder> {
+        self.ctx.services().tier().queue_order(self.queue.name())
+    }
+
     /// Starts a request with its first record.
     pub(super) fn start_request(&self, first: &wal::Entry) -> Result<MergedRequest, ReadError> {
         let bytes_max = self

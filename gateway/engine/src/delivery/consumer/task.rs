@@ -257,6 +257,9 @@ impl QueueConsumer {
             };
             self.queue.ack(*position, outcome);
         }
+        if let Some(order) = self.cluster_order() {
+            order.record_completed(request.first().accepted_at);
+        }
         sender.health.record_completed();
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use common::sharding::{ShardFormat, ShardRouter};
 use engine::{
-    batch::{Batch, Consumer, Entry, Labels, Loki, Payload, Refusal, Stream},
+    batch::{self, Batch, Consumer, Entry, Labels, Loki, Payload, Refusal, Stream},
     cluster::{Ring, RingKey, Workload},
     delivery::{Accepted, Intake},
 };
@@ -72,7 +72,7 @@ pub(super) async fn submit(
 }
 
 impl ShardFormat for StreamShards {
-    fn is_ordered(&self) -> bool {
+    fn is_ordered(&self, _: batch::Signal) -> bool {
         true
     }
 

@@ -1,0 +1,185 @@
+//! Agrees with the other members on when a new ring takes effect for metrics.
+//!
+//! Backends reject a sample that is older than the newest of its series, so a series must not
+//! alternate between two nodes while their rings differ. After each change of the ring, a node
+//!
+//! 1. stops routing metrics, and finishes the requests and scrapes that it began under the old ring,
+//! 2. gossips the new ring's fingerprint, and waits until all members gossip the same one,
+//! 3. records the time as a *handover*, and resumes.
+//!
+//! It also gossips the age of the metrics that it accepted before its last handover and has not
+//! delivered. [`QueueOrder`](super::QueueOrder) makes other nodes wait for those.
+
+mod report;
+mod times;
+
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use ring::{Cluster, View};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
+
+use self::report::Report;
+pub(super) use self::{report::queue_group, times::HandoverTimes};
+use super::{
+    Owners,
+    order::{Schedule, unix_milliseconds},
+};
+
+/// How long a node waits for the others to apply the same ring. Clients wait too, and SDKs time out
+/// after ten seconds.
+pub(super) const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often leases are checked during a handover.
+const LEASE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How often a reported backlog is checked for progress.
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The task that performs this node's handovers.
+pub(super) struct Handovers {
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) wal: wal::Wal,
+    pub(super) schedule: watch::Sender<Schedule>,
+    /// Cancelled when the node's components have stopped.
+    pub(super) stopped: CancellationToken,
+}
+
+/// A handover in progress.
+struct Pending {
+    /// When it began, in Unix milliseconds.
+    since: u64,
+    deadline: Instant,
+    /// The replaced snapshots, which may still be leased.
+    replaced: Vec<Arc<Owners>>,
+}
+
+impl Pending {
+    fn new() -> Self {
+        Self {
+            since: unix_milliseconds(SystemTime::now()),
+            deadline: Instant::now() + AGREEMENT_TIMEOUT,
+            replaced: Vec::new(),
+        }
+    }
+}
+
+impl Handovers {
+    /// Runs until the node stops. The times of handovers are kept in `file`, because a backlog
+    /// outlives the process.
+    pub(super) async fn run(self, owners: watch::Receiver<Arc<Owners>>, file: PathBuf) {
+        let saved = HandoverTimes::load(&file).await;
+        self.schedule
+            .send_modify(|schedule| schedule.handovers = saved.clone());
+        // A stalled disk must not delay handovers.
+        let save = async {
+            let (mut schedule, mut saved) = (self.schedule.subscribe(), saved);
+            while schedule.changed().await.is_ok() {
+                let current = schedule.borrow_and_update().handovers.clone();
+                if current != saved {
+                    current.save(&file).await;
+                    saved = current;
+                }
+            }
+        };
+        tokio::select! {
+            () = self.follow(owners) => {}
+            () = save => {}
+        }
+    }
+
+    async fn follow(&self, mut owners: watch::Receiver<Arc<Owners>>) {
+        let mut views = self.cluster.views();
+        let mut current = owners.borrow_and_update().clone();
+        let mut pending = Some(Pending::new());
+        let mut report = Report::default();
+        loop {
+            let latest = owners.borrow_and_update().clone();
+            if !Arc::ptr_eq(&latest, &current) {
+                let replaced = std::mem::replace(&mut current, latest);
+                let pending = pending.get_or_insert_with(Pending::new);
+                pending.replaced.push(replaced);
+            }
+            let peers = peer_reports(&views.borrow_and_update());
+            self.schedule.send_if_modified(|schedule| {
+                let backlogs = Report::merge(&peers);
+                std::mem::replace(&mut schedule.peers, backlogs) != schedule.peers
+            });
+            let is_stopped = self.stopped.is_cancelled();
+            let may_have_backlog = pending.is_some() || !report.backlogs.oldest.is_empty();
+            if let Some(handover) = &pending {
+                let ring = current.fingerprint();
+                let is_released = !handover.replaced.iter().any(|old| old.is_leased());
+                let is_agreed = is_released && peers.iter().all(|peer| peer.agrees_on(ring));
+                let is_over = is_agreed || is_stopped || Instant::now() >= handover.deadline;
+                if is_released || is_over {
+                    report.ring = Some(ring);
+                }
+                if is_over {
+                    self.complete(&current, is_agreed || is_stopped);
+                    pending = None;
+                }
+            }
+            report.backlogs.changing_since = pending.as_ref().map(|pending| pending.since);
+            if may_have_backlog {
+                report.backlogs.oldest = self.backlogs(report.backlogs.changing_since);
+            }
+            report.ring = report.ring.filter(|_| !is_stopped);
+            self.cluster.set_handover(&report.to_string()).await;
+            let is_idle = pending.is_none() && report.backlogs.oldest.is_empty();
+            let interval = pending
+                .as_ref()
+                .map_or(BACKLOG_INTERVAL, |_| LEASE_INTERVAL);
+            tokio::select! {
+                Ok(()) = owners.changed() => {}
+                Ok(()) = views.changed() => {}
+                () = self.stopped.cancelled(), if !is_stopped => {}
+                () = sleep(interval), if !is_idle => {}
+                else => return,
+            }
+        }
+    }
+
+    /// Records a handover, and lets metrics be routed by `owners`.
+    fn complete(&self, owners: &Owners, is_agreed: bool) {
+        if !is_agreed {
+            tracing::warn!(
+                "cluster members did not agree on ownership within {AGREEMENT_TIMEOUT:?}; \
+                 samples of series that moved may be delivered out of order"
+            );
+        }
+        let now = unix_milliseconds(SystemTime::now());
+        self.schedule
+            .send_modify(|schedule| schedule.handovers.push(now));
+        owners.set_agreed();
+    }
+
+    /// The oldest pending record of each group of metrics queues, unless it was accepted after the
+    /// handover in progress began, or else after the last one.
+    fn backlogs(&self, changing_since: Option<u64>) -> BTreeMap<u32, u64> {
+        let until = changing_since.or_else(|| self.schedule.borrow().handovers.last());
+        let queues = self.wal.queues().into_iter().filter_map(|queue| {
+            let oldest = unix_milliseconds(queue.oldest?);
+            (oldest <= until?).then_some((queue_group(&queue.name)?, oldest))
+        });
+        report::oldest_by_group(queues)
+    }
+}
+
+/// The reports of the other members, and of those that have left recently.
+fn peer_reports(view: &View) -> Vec<Report> {
+    let others = view.handovers().filter(|(name, ..)| *name != view.me());
+    let reports = others.filter_map(|(_, text, is_running)| {
+        let report: Report = text.parse().ok()?;
+        Some(if is_running { report } else { report.stopped() })
+    });
+    reports.collect()
+}
