@@ -8,6 +8,7 @@
 # Tests against real software:
 # make sdk           the official OpenTelemetry and Pyroscope SDKs (from PyPI and npm), and profiles of a Go process
 # make prometheus    remote write and scraping with Debian's Prometheus, node exporter and Docker engine
+# make tier-prometheus  three nodes store every sample in Debian's Prometheus through an outage and rolling restarts
 # make syslog        Debian's rsyslog and syslog-ng, and a journal
 # make exporters     compares the embedded exporters with the originals; needs Go
 # make kafka         a Kafka broker and a consumer group of gateways; needs Java and Maven
@@ -44,7 +45,7 @@ ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
 
-.PHONY: demo test sdk prometheus syslog exporters kafka kubernetes ui package package-test chart compare check docs bench run build tested tools $(FAULTS)
+.PHONY: demo test sdk prometheus tier-prometheus syslog exporters kafka kubernetes ui package package-test chart compare check docs bench run build tested tools $(FAULTS)
 
 demo: tested
 	$(TESTED) demo --duration $(DURATION) $(ARGS)
@@ -57,6 +58,9 @@ sdk: tested
 
 prometheus: tested
 	gateway/tests/prometheus/run $(TESTED)
+
+tier-prometheus: tested
+	gateway/tests/prometheus/run $(TESTED) tier
 
 syslog: tested
 	gateway/tests/syslog/run $(TESTED)
