@@ -5,19 +5,26 @@ use opentelemetry_proto::tonic::collector::{
     trace::v1::ExportTraceServiceRequest,
 };
 use prost::Message;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
     Signal,
     number::Number,
-    skim::{intact, read_number, skim},
-    wire::Malformed,
+    skim::{Item, intact, read_number, skim},
+    wire::{Cursor, Malformed},
 };
+
+/// The field numbers of the timestamp in a log record and in a data point.
+const LOG_TIME: u32 = 1;
+const POINT_TIME: u32 = 3;
 
 /// How thoroughly a backend checks requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
     /// Decode the message as a real backend does, and recompute each item's checksum.
     Verify,
+    /// Verify, and store only what the rules of Mimir, Prometheus, Loki and Tempo allow.
+    Store,
     /// Only scan for item numbers, so that the backend uses little CPU in benchmarks.
     Skim,
 }
@@ -31,6 +38,19 @@ pub struct Run {
     pub count: u64,
 }
 
+/// A sample or log record, as far as a backend's rules on order are concerned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// The item's number.
+    pub number: Number,
+    /// A hash of its series or stream.
+    pub series: u64,
+    /// Its timestamp in milliseconds.
+    pub time: u64,
+    /// A hash of a sample's value.
+    pub value: u64,
+}
+
 /// The contents of one request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delivery {
@@ -42,12 +62,14 @@ pub struct Delivery {
     pub corrupted: u64,
     /// Items without a number, which the generator did not send.
     pub strangers: u64,
+    /// With [`Check::Store`], the intact samples or log records in the order of the request.
+    pub entries: Vec<Entry>,
 }
 
 impl Delivery {
     /// Reads an encoded and uncompressed export request of `signal`.
     pub fn read(signal: Signal, body: &[u8], check: Check) -> Result<Self, Malformed> {
-        if check == Check::Verify {
+        if check != Check::Skim {
             decode(signal, body)?;
         }
         let mut delivery = Self::default();
@@ -60,7 +82,12 @@ impl Delivery {
             };
             let sound = check == Check::Skim || intact(body, &item, place, &mut scratch);
             match read_number(body, place) {
-                Some(number) if sound => delivery.push(number),
+                Some(number) if sound => {
+                    delivery.push(number);
+                    if check == Check::Store && signal != Signal::Traces {
+                        delivery.entries.push(Entry::read(body, &item, number)?);
+                    }
+                }
                 _ => delivery.corrupted += 1,
             }
             Ok(())
@@ -91,7 +118,18 @@ impl Delivery {
                 break;
             }
         }
+        let kept = self.entries.len().saturating_sub(rejected.items as usize);
+        self.entries.truncate(kept);
         rejected
+    }
+
+    /// Replaces the intact items by those that a backend has stored.
+    pub(crate) fn keep_only(&mut self, stored: &[Number]) {
+        self.items -= (self.entries.len() - stored.len()) as u64;
+        self.runs.clear();
+        for number in stored {
+            self.push(*number);
+        }
     }
 
     fn push(&mut self, number: Number) {
@@ -110,6 +148,41 @@ impl Delivery {
             count: 1,
         });
     }
+}
+
+impl Entry {
+    /// A log stream is a resource and scope. A series is also a metric and a point's attributes.
+    fn read(body: &[u8], item: &Item, number: Number) -> Result<Self, Malformed> {
+        let mut entry = Self {
+            number,
+            series: item.context,
+            time: 0,
+            value: 0,
+        };
+        let mut fields = Cursor::new(body, item.record.clone());
+        while let Some(field) = fields.next()? {
+            let payload = &body[field.payload];
+            match item.point {
+                None if field.number == LOG_TIME => {
+                    let time = milliseconds(payload)?;
+                    return Ok(Self { time, ..entry });
+                }
+                None => {}
+                Some(_) if field.number == POINT_TIME => entry.time = milliseconds(payload)?,
+                Some(point) if field.number == point.attributes => {
+                    entry.series = xxh3_64_with_seed(payload, entry.series);
+                }
+                Some(point) if Some(field.number) == point.exemplars => {}
+                Some(_) => entry.value = xxh3_64_with_seed(payload, entry.value),
+            }
+        }
+        Ok(entry)
+    }
+}
+
+fn milliseconds(nanoseconds: &[u8]) -> Result<u64, Malformed> {
+    let bytes = nanoseconds.try_into().map_err(|_| Malformed)?;
+    Ok(u64::from_le_bytes(bytes) / 1_000_000)
 }
 
 fn decode(signal: Signal, body: &[u8]) -> Result<(), Malformed> {

@@ -168,10 +168,13 @@ impl Load {
                 client = Arc::new(Client::new(self.target.clone()));
             }
             let signal = generator.profile().signal;
+            let stream = oracle.open_stream(signal, self.target.tenant.as_deref());
+            let own = generator.for_stream(stream.index());
             let worker = Worker {
                 client: Arc::clone(&client),
-                generator: Arc::clone(generator),
-                stream: oracle.open_stream(signal, self.target.tenant.as_deref()),
+                generator: own.map_or_else(|| Arc::clone(generator), Arc::new),
+                stream,
+                last_time: 0,
                 gauge: Arc::clone(gauge),
                 encoding: self.encoding,
                 replay: self.replay.clone(),
@@ -199,6 +202,8 @@ struct Worker {
     client: Arc<Client>,
     generator: Arc<Generator>,
     stream: Stream,
+    /// The timestamp of the last request, in Unix nanoseconds.
+    last_time: u64,
     gauge: Arc<Gauge>,
     encoding: Encoding,
     replay: Option<Arc<Vec<Prepared>>>,
@@ -209,8 +214,9 @@ struct Worker {
 }
 
 impl Worker {
-    async fn run(self, delay: Duration, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
-        let replay = self.replay.as_deref().map_or(&[][..], Vec::as_slice);
+    async fn run(mut self, delay: Duration, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
+        let replay = self.replay.take();
+        let replay = replay.as_deref().map_or(&[][..], Vec::as_slice);
         let mut again = replay.iter().cycle().skip(self.index);
         let mut intended = Instant::now() + delay;
         let mut left = self.requests.unwrap_or(u64::MAX);
@@ -237,10 +243,17 @@ impl Worker {
     }
 
     /// Generates the next request.
-    fn prepare(&self) -> Result<(Number, Prepared), Error> {
+    fn prepare(&mut self) -> Result<(Number, Prepared), Error> {
         let profile = self.generator.profile();
         let first = self.stream.claim(profile.items as u64);
-        let request = self.generator.request(first, now());
+        // Backends truncate the timestamps of samples to milliseconds.
+        let step = if profile.continues_series {
+            1_000_000
+        } else {
+            0
+        };
+        self.last_time = now().max(self.last_time + step);
+        let request = self.generator.request(first, self.last_time);
         Ok((
             first,
             Prepared::new(profile.signal, self.encoding, request)?,

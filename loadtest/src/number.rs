@@ -1,7 +1,8 @@
 //! The unique number by which the oracle tracks an item.
 //!
 //! It has 16 bytes so that it fits in a trace ID, where logs and spans carry it at no extra size.
-//! Data points carry it in an attribute. A checksum over the rest of the item accompanies it, so
+//! Data points carry it in an attribute or an exemplar.
+//! A checksum over the rest of the item accompanies it, so
 //! the receiver can verify the contents without a copy of what was sent.
 
 /// The key of the attribute in which a data point carries its number and checksum, in hex.

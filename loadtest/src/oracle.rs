@@ -229,6 +229,11 @@ pub struct Stream {
 }
 
 impl Stream {
+    /// The stream's index in the run.
+    pub fn index(&self) -> u32 {
+        self.index
+    }
+
     /// Issues the next `count` numbers and returns the first.
     pub fn claim(&self, count: u64) -> Number {
         let mut account = lock(&self.ledger.account);

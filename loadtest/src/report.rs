@@ -12,6 +12,9 @@ use crate::{
     verdict::ACKED_MIN,
 };
 
+/// The reasons under which the ledger counts samples that a backend rejected as out of order.
+const REPEAT_REASONS: [&str; 3] = ["replayed", "out_of_order", "unconfirmed"];
+
 /// One signal at one destination.
 #[derive(Clone, Debug)]
 pub struct Row {
@@ -135,7 +138,14 @@ impl Report {
                     "the ledger has {queued} {signal} queued for {destination} in the end"
                 ));
             }
-            if account.dropped() > tally.excused {
+            // After a crash, the backend rejects resent samples that it has stored already. Any that
+            // it has not stored are reported as missing.
+            let was_rejected = signal == Signal::Metrics && self.counts.out_of_order > 0;
+            let reasons = REPEAT_REASONS.iter().filter(|_| was_rejected);
+            let repeats: u64 = reasons
+                .filter_map(|reason| account.dropped.get(*reason))
+                .sum();
+            if account.dropped() > tally.excused + repeats {
                 failures.push(format!(
                     "the ledger has {} {signal} dropped for {destination}, which refused only {}",
                     account.dropped(),
@@ -244,6 +254,13 @@ impl Report {
             "clients retried {} refused or unanswered requests",
             refusals + lost
         )?;
+        if counts.out_of_order > 0 {
+            let rejected = counts.out_of_order;
+            writeln!(
+                out,
+                "backends rejected {rejected} items as out of order, resent ones included"
+            )?;
+        }
         let duplicates: u64 = self.verdicts.iter().map(|one| one.total().duplicates).sum();
         match duplicates {
             0 => writeln!(out, "no duplicates")?,
@@ -289,7 +306,7 @@ impl fmt::Display for Report {
             };
             return write!(
                 out,
-                "\npassed: everything acknowledged arrived at every backend{but}{ledger}"
+                "\npassed: everything acknowledged is stored in every backend{but}{ledger}"
             );
         }
         write!(out, "\nFAILED")?;

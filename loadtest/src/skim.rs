@@ -21,7 +21,7 @@ const ITEMS: u32 = 2;
 /// The offsets of an item's number and checksum in the body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// In the trace id and the span id.
+    /// In the trace ID and the span ID of the item or its exemplar.
     Ids { number: usize, checksum: usize },
     /// In hex, one after the other, in an attribute.
     Attribute(usize),
@@ -36,6 +36,15 @@ pub(crate) struct Item {
     pub(crate) place: Option<Place>,
     /// The hash of its resource, scope and metric.
     pub(crate) context: u64,
+    /// `None` unless it is a data point.
+    pub(crate) point: Option<PointFields>,
+}
+
+/// The field numbers that differ between the kinds of data points.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PointFields {
+    pub(crate) attributes: u32,
+    pub(crate) exemplars: Option<u32>,
 }
 
 /// Calls `visit` for each item of `body`, an encoded export request of `signal`.
@@ -118,11 +127,19 @@ fn item_by_ids(
         record,
         place,
         context,
+        point: None,
     })
 }
 
-/// The kinds of metric data: their field in `Metric`, and the field of a point's attributes.
-const DATA_KINDS: [(u32, u32); 5] = [(5, 7), (7, 7), (9, 9), (10, 1), (11, 7)];
+/// The kinds of metric data: their field in `Metric`, and the fields of a point's attributes and
+/// exemplars.
+const DATA_KINDS: [(u32, u32, Option<u32>); 5] = [
+    (5, 7, Some(5)),
+    (7, 7, Some(5)),
+    (9, 9, Some(8)),
+    (10, 1, Some(11)),
+    (11, 7, None),
+];
 
 fn skim_metric(
     body: &[u8],
@@ -135,11 +152,19 @@ fn skim_metric(
     let mut fields = Cursor::new(body, range);
     while let Some(field) = fields.next()? {
         match DATA_KINDS.iter().find(|kind| kind.0 == field.number) {
-            Some((_, attributes)) => data = Some((field, *attributes)),
+            Some(&(_, attributes, exemplars)) => {
+                data = Some((
+                    field,
+                    PointFields {
+                        attributes,
+                        exemplars,
+                    },
+                ))
+            }
             None => hash = xxh3_64_with_seed(&body[field.payload], hash ^ u64::from(field.number)),
         }
     }
-    let Some((data, attributes)) = data else {
+    let Some((data, layout)) = data else {
         return Ok(());
     };
     let range = data.bytes()?;
@@ -148,25 +173,29 @@ fn skim_metric(
     while let Some(point) = points.next()? {
         if point.number == 1 {
             let record = point.bytes()?;
-            let place = find_attribute(body, record.clone(), attributes)?;
+            let place = find_in_point(body, record.clone(), layout)?;
             visit(Item {
                 record,
                 place,
                 context,
+                point: Some(layout),
             })?;
         }
     }
     Ok(())
 }
 
-fn find_attribute(
+fn find_in_point(
     body: &[u8],
     record: Range<usize>,
-    attributes: u32,
+    layout: PointFields,
 ) -> Result<Option<Place>, Malformed> {
     let mut fields = Cursor::new(body, record);
     while let Some(field) = fields.next()? {
-        if field.number == attributes
+        if Some(field.number) == layout.exemplars {
+            return Ok(item_by_ids(body, field.bytes()?, 5, 4, 0)?.place);
+        }
+        if field.number == layout.attributes
             && let Some(at) = attribute_value(body, field)?
         {
             return Ok(Some(Place::Attribute(at)));

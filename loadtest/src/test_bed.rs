@@ -42,6 +42,7 @@ pub struct TestBed {
     ready: Ready,
     peers: Vec<Peer>,
     backends: Vec<(Protocol, Backend)>,
+    check: Check,
     oracle: Arc<Oracle>,
     /// The senders' counters for each signal.
     gauges: [Arc<Gauge>; 3],
@@ -132,6 +133,7 @@ impl TestBed {
             ready,
             peers: Vec::new(),
             backends,
+            check,
             oracle,
             gauges: Default::default(),
             stop: watch::Sender::new(false),
@@ -208,6 +210,7 @@ impl TestBed {
         for signal in &traffic.signals {
             let profile = Profile {
                 seed: traffic.seed,
+                continues_series: self.check == Check::Store,
                 ..Profile::new(*signal, traffic.items)
             };
             let generator = Arc::new(Generator::new(profile));
@@ -232,7 +235,7 @@ impl TestBed {
     pub fn start_burst(
         &mut self,
         sender: &Sender,
-        profile: Profile,
+        generator: Arc<Generator>,
         in_flight: usize,
     ) -> watch::Sender<bool> {
         let load = Load {
@@ -240,9 +243,8 @@ impl TestBed {
             in_flight,
             ..Load::new(target(&self.wiring, sender))
         };
-        let generator = Arc::new(Generator::new(profile));
         let oracle = Arc::clone(&self.oracle);
-        let gauge = Arc::clone(&self.gauges[profile.signal as usize]);
+        let gauge = Arc::clone(&self.gauges[generator.profile().signal as usize]);
         let stop = watch::Sender::new(false);
         let stopping = stop.subscribe();
         self.loads

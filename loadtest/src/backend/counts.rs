@@ -13,8 +13,10 @@ crate::counters::counters! {
         requests,
         /// Compressed requests.
         compressed,
-        /// Items in accepted requests.
+        /// Items stored.
         items,
+        /// Samples and log records rejected as out of order or as conflicting duplicates.
+        out_of_order,
         /// Request body bytes, as received.
         bytes,
         /// Requests rejected because they could not be decoded.

@@ -6,6 +6,7 @@
 mod counts;
 mod fault;
 mod serve;
+mod storage;
 
 use std::{
     collections::VecDeque,
@@ -28,6 +29,7 @@ pub use fault::{Fault, Hint, Refusal};
 
 use crate::{Error, client::Protocol, delivery::Check, error::Context, oracle::Destination};
 use counts::Counters;
+use storage::Storage;
 
 /// HTTP/2 window size, large enough never to block a sender.
 const WINDOW_BYTES: u32 = 8 << 20;
@@ -64,6 +66,7 @@ struct Shared {
     options: Options,
     plan: Mutex<Plan>,
     counters: Counters,
+    storage: Mutex<Storage>,
     /// The arrival times of recent requests.
     recent: Mutex<VecDeque<Instant>>,
     /// Notified to reset all connections.
@@ -83,6 +86,7 @@ impl Backend {
         let listener = TcpListener::bind(options.address).await.context(doing)?;
         let address = listener.local_addr().context(doing)?;
         let shared = Arc::new(Shared {
+            storage: Mutex::new(Storage::new(options.protocol)),
             options,
             plan: Mutex::new(Plan {
                 fault: Fault::Healthy,
@@ -124,6 +128,11 @@ impl Backend {
     /// honoured a retry delay.
     pub fn recent_requests(&self) -> Vec<Instant> {
         self.shared.recent().iter().copied().collect()
+    }
+
+    /// Accepts samples in any order from now on, like a backend with an out-of-order window.
+    pub fn accept_late_samples(&self) {
+        self.shared.storage().accepts_late_samples = true;
     }
 
     /// Applies a fault until further notice. Returns once the listener has been opened or closed to
@@ -175,6 +184,10 @@ impl Shared {
             recent.pop_front();
         }
         recent.push_back(Instant::now());
+    }
+
+    fn storage(&self) -> MutexGuard<'_, Storage> {
+        self.storage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn plan(&self) -> MutexGuard<'_, Plan> {

@@ -189,7 +189,8 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// Accepts a delivery except for its last `rejected` items, and builds the response.
+/// Stores a delivery except for its last `rejected` items and those that break the rules of the
+/// storage, and builds the response.
 fn accept(
     shared: &Shared,
     signal: Signal,
@@ -198,10 +199,21 @@ fn accept(
     rejected: u64,
 ) -> Response<Body> {
     let refused = delivery.split_off(rejected);
+    let mut error = None;
+    if !delivery.entries.is_empty() {
+        let appended = shared.storage().append(signal, tenant, &delivery.entries);
+        shared.counters.out_of_order.add(appended.rejected);
+        delivery.keep_only(&appended.stored);
+        error = appended.error;
+    }
     shared.counters.items.add(delivery.items);
     if let Some(destination) = &shared.options.destination {
         destination.accept(signal, tenant, &delivery);
         destination.refuse(signal, &refused);
+    }
+    if let Some(message) = error {
+        let invalid = Refusal::of_http(400, Hint::None);
+        return refusal_with(shared.options.protocol, &invalid, message);
     }
     let partial_success = (refused.items > 0).then(|| PartialSuccess {
         rejected: refused.items as i64,
@@ -228,8 +240,12 @@ fn success(protocol: Protocol, response: &ExportResponse) -> Response<Body> {
 }
 
 fn refusal(protocol: Protocol, refused: &Refusal) -> Response<Body> {
+    refusal_with(protocol, refused, "refused on demand")
+}
+
+fn refusal_with(protocol: Protocol, refused: &Refusal, message: &str) -> Response<Body> {
     let seconds = refused.retry_seconds();
-    let status = Status::new(refused.grpc, "refused on demand", seconds);
+    let status = Status::new(refused.grpc, message, seconds);
     match protocol {
         Protocol::Http => {
             let mut response = answer("application/x-protobuf", full(status.encode_to_vec()));

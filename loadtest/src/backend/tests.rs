@@ -30,7 +30,7 @@ impl Scene {
         let options = Options {
             protocol,
             address,
-            check: Check::Verify,
+            check: Check::Store,
             destination: oracle.destination("backend"),
         };
         let target = Target {
@@ -98,6 +98,44 @@ async fn every_signal_and_encoding_arrives_whole() {
         assert_eq!((total.acked, total.delivered, total.missing), (180, 180, 0));
         assert!(scene.oracle.verdicts()[0].clean());
         assert_eq!(scene.backend.counts().compressed, 6);
+    }
+}
+
+#[tokio::test]
+async fn overtaken_samples_are_rejected_and_missing() {
+    for protocol in PROTOCOLS {
+        let scene = Scene::new(protocol).await;
+        let shared = Generator::new(Profile {
+            continues_series: true,
+            ..Profile::new(Signal::Metrics, 20)
+        });
+        // Acknowledges requests on a new stream, and delivers them in this order.
+        let deliver = async |order: &[usize]| {
+            let stream = scene.oracle.open_stream(Signal::Metrics, Some("red"));
+            let generator = shared.for_stream(stream.index()).unwrap();
+            let request = |turn: u64| {
+                let first = stream.claim(20);
+                stream.acknowledged(stream.sending(), first, 20);
+                let body = generator.request(first, turn * 1_000_000);
+                Prepared::new(Signal::Metrics, Encoding::Identity, body).unwrap()
+            };
+            let requests: Vec<Prepared> = (0..5).map(request).collect();
+            let mut rejected = Vec::new();
+            for index in order {
+                if scene.client.send(&requests[*index]).await != acked() {
+                    rejected.push(*index);
+                }
+            }
+            rejected
+        };
+        // Requests 0 and 4 have the same series.
+        assert!(deliver(&[0, 0, 1, 2, 3, 4]).await.is_empty());
+        let total = scene.total();
+        assert_eq!((total.missing, total.duplicates), (0, 0), "{protocol}");
+        assert_eq!(deliver(&[4, 0, 1, 2, 3]).await, [0]);
+        let total = scene.total();
+        assert_eq!((total.missing, total.corrupted), (20, 0), "{protocol}");
+        assert_eq!(scene.backend.counts().out_of_order, 20);
     }
 }
 

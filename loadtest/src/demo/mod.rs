@@ -2,7 +2,7 @@
 //! joins and one backend has an outage. At the end, all items are counted.
 //!
 //! The traffic has all three signals from two tenants, over gRPC and HTTP, uncompressed and with
-//! gzip and zstd. Both backends must receive every acknowledged item.
+//! gzip and zstd. Both backends must store every acknowledged item.
 
 pub(crate) mod config;
 
@@ -29,8 +29,8 @@ const ITEMS: usize = 50;
 /// The fraction of the duration with load. The rest is for draining.
 const LOAD_SHARE: f64 = 0.7;
 
-/// The minimum time allowed for draining.
-const DRAIN_MIN: Duration = Duration::from_secs(30);
+/// The minimum time allowed for draining. The nodes take turns, once for each change of ownership.
+const DRAIN_MIN: Duration = Duration::from_secs(120);
 
 /// The protocol, tenant and encoding of each sender, for each signal.
 pub(crate) const SENDERS: [(Protocol, &str, Encoding); 4] = [
@@ -93,10 +93,13 @@ pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result
     let mut test_bed = TestBed::set(
         options.seed as u32,
         &destinations,
-        Check::Verify,
+        Check::Store,
         &mut prepare,
     )
     .await?;
+    // This backend stays up, so the other nodes overtake the last samples of a killed node. The other
+    // backend has no out-of-order window: the cluster must deliver its backlog in order.
+    test_bed.backend(Protocol::Grpc)?.accept_late_samples();
     for number in 1..=NODES {
         let wiring = test_bed.wiring().another(&format!("data-{number}"))?;
         let command = prepare(&wiring)?;

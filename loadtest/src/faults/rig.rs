@@ -1,7 +1,7 @@
 //! The common setup for fault scenarios: all signals from two tenants over both protocols, two
 //! backends, and a limit on duplicates.
 
-use std::{collections::VecDeque, io::Write, path::PathBuf, time::Duration};
+use std::{collections::VecDeque, io::Write, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::{
     sync::watch,
@@ -18,7 +18,7 @@ use crate::{
         config::{self, GRPC_EXPORTER, HTTP_EXPORTER},
     },
     error::Context,
-    generate::Profile,
+    generate::{Generator, Profile},
     process::{Command, Ready},
     report::Report,
     scenario::Scenario,
@@ -67,6 +67,8 @@ pub(super) struct Rig {
     variant: u32,
     /// Stops the current burst.
     burst: Vec<watch::Sender<bool>>,
+    /// The bodies of all bursts. Building them takes seconds in an unoptimised build.
+    burst_generator: Option<Arc<Generator>>,
     /// Recent samples of the backends' item counts.
     looks: VecDeque<(Instant, [u64; 2])>,
     /// Duplicates that crashes may have caused at each backend.
@@ -114,7 +116,7 @@ impl Rig {
             Ok((command, Ready::Http { address, path }))
         };
         let run = options.seed as u32;
-        let test_bed = TestBed::begin(run, &DESTINATIONS, Check::Verify, prepare).await?;
+        let test_bed = TestBed::begin(run, &DESTINATIONS, Check::Store, prepare).await?;
         let in_flight = parts.in_flight.unwrap_or(IN_FLIGHT);
         Ok(Self {
             test_bed,
@@ -124,6 +126,7 @@ impl Rig {
             config,
             variant: 0,
             burst: Vec::new(),
+            burst_generator: None,
             looks: VecDeque::new(),
             allowed: [0; 2],
         })
@@ -146,6 +149,12 @@ impl Rig {
     /// Sends logs at the maximum rate from this many tenants, each with `in_flight` concurrent
     /// requests.
     pub(super) fn burst(&mut self, tenants: usize, in_flight: usize) {
+        let profile = Profile {
+            seed: self.scenario.traffic.seed,
+            ..Profile::new(Signal::Logs, BURST_ITEMS)
+        };
+        let build = || Arc::new(Generator::new(profile));
+        let generator = self.burst_generator.get_or_insert_with(build);
         let others = (1..).map(|number| format!("red-{number}"));
         for tenant in std::iter::once("red".to_owned())
             .chain(others)
@@ -156,12 +165,10 @@ impl Rig {
                 tenant: Some(tenant),
                 encoding: Encoding::Identity,
             };
-            let profile = Profile {
-                seed: self.scenario.traffic.seed,
-                ..Profile::new(Signal::Logs, BURST_ITEMS)
-            };
-            self.burst
-                .push(self.test_bed.start_burst(&sender, profile, in_flight));
+            self.burst.push(
+                self.test_bed
+                    .start_burst(&sender, Arc::clone(generator), in_flight),
+            );
         }
     }
 

@@ -1,7 +1,7 @@
 //! A five-node cluster under load in its own network, with partitions, restarts, scaling, a full
 //! disk, a slow link, mismatched configurations and a flood of invalid gossip.
 //!
-//! Membership must converge after each fault. At the end, all acknowledged data must have arrived,
+//! Membership must converge after each fault. At the end, all acknowledged data must be stored,
 //! and no target may have gone unscraped for more than two intervals.
 
 use std::{
@@ -146,6 +146,12 @@ pub(super) async fn run(
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     let mut cluster = Cluster::set(options).await?;
+    if acts != [Act::Roll] {
+        // The other nodes overtake the undelivered samples of one that has crashed or is cut off.
+        for protocol in DESTINATIONS {
+            cluster.test_bed.backend(protocol)?.accept_late_samples();
+        }
+    }
     match cluster.play(options, acts, outcome, progress).await {
         Ok(disturbed) => cluster.finish(disturbed, outcome, progress).await,
         Err(error) => Err(cluster.keep(&error)),
@@ -194,7 +200,7 @@ impl Cluster {
         };
         let run = options.seed as u32;
         let at_first = |storage| Ok(place(1, storage));
-        let begun = TestBed::begin_at(at_first, run, &DESTINATIONS, Check::Verify, first);
+        let begun = TestBed::begin_at(at_first, run, &DESTINATIONS, Check::Store, first);
         let mut test_bed = begun.await?;
         let folder = test_bed.wiring().directory().to_owned();
         for host in 2..=NODES {

@@ -28,6 +28,9 @@ use crate::{
 /// would not fit in the CPU cache, as a real sender's buffer does.
 pub const BODIES: usize = 64;
 
+/// Distinct bodies of a sender that continues its series. Each series is in one of them.
+const SENDER_BODIES: usize = 4;
+
 /// Space before a body, so that the gRPC frame header can be written without a copy.
 pub const HEADROOM: usize = 5;
 
@@ -49,6 +52,9 @@ pub struct Profile {
     pub item_bytes: usize,
     /// The random seed.
     pub seed: u64,
+    /// Whether each sender writes to the same series again and again, so that their order matters.
+    /// Otherwise every data point is a new series.
+    pub continues_series: bool,
 }
 
 impl Profile {
@@ -65,6 +71,7 @@ impl Profile {
             items,
             item_bytes,
             seed: 1,
+            continues_series: false,
         }
     }
 }
@@ -78,9 +85,25 @@ pub struct Generator {
 impl Generator {
     /// Builds the bodies of a profile. The result is deterministic.
     pub fn new(profile: Profile) -> Self {
+        Self::with_bodies(profile, BODIES)
+    }
+
+    /// Returns a generator with resources and series that only this stream uses, or `None` if
+    /// streams can share this one. Two senders could not keep a shared series in order.
+    pub fn for_stream(&self, stream: u32) -> Option<Self> {
+        let is_needed = self.profile.continues_series && self.profile.signal == Signal::Metrics;
+        let seed = self.profile.seed ^ ((u64::from(stream) + 1) << 32);
+        let profile = Profile {
+            seed,
+            ..self.profile
+        };
+        is_needed.then(|| Self::with_bodies(profile, SENDER_BODIES))
+    }
+
+    fn with_bodies(profile: Profile, bodies: usize) -> Self {
         let items = profile.items.max(1);
         let profile = Profile { items, ..profile };
-        let templates = (0..BODIES)
+        let templates = (0..bodies)
             .map(|index| {
                 let seed = profile.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ index as u64;
                 Template::new(&profile, &mut StdRng::seed_from_u64(seed))
@@ -98,7 +121,7 @@ impl Generator {
     /// `first` and stamped with `time` (Unix nanoseconds). The result is deterministic.
     pub fn request(&self, first: Number, time: u64) -> Vec<u8> {
         let turn = first.sequence / self.profile.items as u64 + u64::from(first.stream);
-        self.templates[(turn % BODIES as u64) as usize].stamp(first, time)
+        self.templates[(turn % self.templates.len() as u64) as usize].stamp(first, time)
     }
 }
 

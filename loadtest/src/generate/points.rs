@@ -4,8 +4,8 @@ use opentelemetry_proto::tonic::{
     collector::metrics::v1::ExportMetricsServiceRequest,
     common::v1::KeyValue,
     metrics::v1::{
-        AggregationTemporality, Gauge, Histogram, HistogramDataPoint, Metric, NumberDataPoint,
-        ResourceMetrics, ScopeMetrics, Sum, metric, number_data_point,
+        AggregationTemporality, Exemplar, Gauge, Histogram, HistogramDataPoint, Metric,
+        NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum, exemplar, metric, number_data_point,
     },
 };
 use prost::Message;
@@ -93,7 +93,8 @@ fn gauge(profile: &Profile, rng: &mut StdRng) -> NumberDataPoint {
 
 fn number(profile: &Profile, rng: &mut StdRng, value: number_data_point::Value) -> NumberDataPoint {
     let mut point = NumberDataPoint {
-        attributes: attributes(rng),
+        attributes: attributes(profile, rng),
+        exemplars: exemplars(profile),
         start_time_unix_nano: BASE_TIME,
         time_unix_nano: BASE_TIME + rng.random_range(0..1_000_000_000),
         value: Some(value),
@@ -109,7 +110,8 @@ fn histogram(profile: &Profile, rng: &mut StdRng) -> HistogramDataPoint {
         .map(|_| rng.random_range(0..5000))
         .collect();
     let mut point = HistogramDataPoint {
-        attributes: attributes(rng),
+        attributes: attributes(profile, rng),
+        exemplars: exemplars(profile),
         start_time_unix_nano: BASE_TIME,
         time_unix_nano: BASE_TIME + rng.random_range(0..1_000_000_000),
         count: buckets.iter().sum(),
@@ -124,14 +126,31 @@ fn histogram(profile: &Profile, rng: &mut StdRng) -> HistogramDataPoint {
 }
 
 /// The number attribute comes first, so that the reader finds it quickly.
-fn attributes(rng: &mut StdRng) -> Vec<KeyValue> {
+fn attributes(profile: &Profile, rng: &mut StdRng) -> Vec<KeyValue> {
+    let identity = if profile.continues_series {
+        string("client.id", text::hex(rng, 16))
+    } else {
+        string(ATTRIBUTE, "0".repeat(ATTRIBUTE_LENGTH))
+    };
     vec![
-        string(ATTRIBUTE, "0".repeat(ATTRIBUTE_LENGTH)),
+        identity,
         string(
             "http.route",
             text::ROUTES[rng.random_range(0..text::ROUTES.len())],
         ),
     ]
+}
+
+/// An exemplar can carry the number without making each point a new series.
+fn exemplars(profile: &Profile) -> Vec<Exemplar> {
+    let exemplar = || Exemplar {
+        time_unix_nano: BASE_TIME,
+        value: Some(exemplar::Value::AsInt(1)),
+        trace_id: vec![0; 16],
+        span_id: vec![0; 8],
+        ..Default::default()
+    };
+    Vec::from_iter(profile.continues_series.then(exemplar))
 }
 
 /// Returns a padding attribute of about `room` bytes, if one fits.
