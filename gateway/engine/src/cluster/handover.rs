@@ -48,6 +48,8 @@ const BACKLOG_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct Handovers {
     pub(super) cluster: Arc<Cluster>,
     pub(super) wal: wal::Wal,
+    /// Where the times of handovers are kept, because a backlog outlives the process.
+    pub(super) file: PathBuf,
     pub(super) schedule: watch::Sender<Schedule>,
     /// Cancelled when the node's components have stopped.
     pub(super) stopped: CancellationToken,
@@ -73,19 +75,23 @@ impl Pending {
 }
 
 impl Handovers {
-    /// Runs until the node stops. The times of handovers are kept in `file`, because a backlog
-    /// outlives the process.
-    pub(super) async fn run(self, owners: watch::Receiver<Arc<Owners>>, file: PathBuf) {
-        let saved = HandoverTimes::load(&file).await;
-        self.schedule
-            .send_modify(|schedule| schedule.handovers = saved.clone());
+    /// Loads the schedule. A backlog from an earlier run must not be sent before this returns.
+    pub(super) async fn restore(&self) {
+        let handovers = HandoverTimes::load(&self.file).await;
+        let peers = Report::merge(&peer_reports(&self.cluster.views().borrow()));
+        self.schedule.send_replace(Schedule { handovers, peers });
+    }
+
+    /// Runs until the node stops.
+    pub(super) async fn run(self, owners: watch::Receiver<Arc<Owners>>) {
+        let saved = self.schedule.borrow().handovers.clone();
         // A stalled disk must not delay handovers.
         let save = async {
             let (mut schedule, mut saved) = (self.schedule.subscribe(), saved);
             while schedule.changed().await.is_ok() {
                 let current = schedule.borrow_and_update().handovers.clone();
                 if current != saved {
-                    current.save(&file).await;
+                    current.save(&self.file).await;
                     saved = current;
                 }
             }

@@ -217,10 +217,12 @@ impl ClusterNode {
         let handovers = Handovers {
             cluster: cluster.clone(),
             wal: wal.clone(),
+            file: storage.join(HANDOVERS_FILE),
             schedule,
             stopped: stopped.clone(),
         };
-        tasks.spawn(handovers.run(receiver.clone(), storage.join(HANDOVERS_FILE)));
+        handovers.restore().await;
+        tasks.spawn(handovers.run(receiver.clone()));
         let workload = match options.balance_interval {
             Duration::ZERO => Workload::default(),
             window => {
