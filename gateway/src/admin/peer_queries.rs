@@ -99,6 +99,7 @@ async fn send(app: &App, member: &str, question: &PeerQuery) -> Option<String> {
         tenant: Tenant::default(),
         metadata: Metadata::default(),
         client: None,
+        ring: None,
         body: serde_json::to_vec(question).ok()?.into(),
     };
     match app.services().tier().send(member, parcel).await {

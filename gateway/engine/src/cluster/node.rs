@@ -303,6 +303,22 @@ impl ClusterNode {
         }
     }
 
+    /// Waits for a handover in progress, if it is the one to the ring with this fingerprint.
+    ///
+    /// A peer may complete a handover first, and what it then forwards must not count as data from
+    /// before the handover. Requests under the old ring must not wait: the handover waits for them.
+    pub async fn wait_for_handover_to(&self, ring: u64) {
+        let mut owners = self.owners();
+        let current = owners.borrow_and_update().clone();
+        if current.fingerprint() == ring {
+            tokio::select! {
+                biased;
+                () = current.agreed() => {}
+                Ok(()) = owners.changed() => {}
+            }
+        }
+    }
+
     /// Orders the delivery of a WAL queue with the same queue on other nodes. Returns `None` without
     /// a cluster, and for signals other than metrics.
     pub fn queue_order(&self, queue: &str) -> Option<QueueOrder> {

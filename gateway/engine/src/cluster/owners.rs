@@ -21,6 +21,7 @@ struct Membership {
     /// Whether this node works on the targets that it owns: the cluster is large enough, and no
     /// newer process has its name.
     is_working: bool,
+    fingerprint: u64,
     leases: TaskTracker,
     /// Cancelled once the members have agreed on this ring.
     agreed: CancellationToken,
@@ -41,10 +42,14 @@ impl Owners {
 
     /// The member `me` of a ring.
     pub(super) fn member(me: String, ring: Ring, is_working: bool) -> Self {
+        let pins = xxh64(ring.pins().to_string().as_bytes(), 0);
+        let members = ring.members().iter();
+        let fingerprint = members.fold(pins, |hash, name| xxh64(name.as_bytes(), hash));
         let membership = Some(Membership {
             me,
             ring,
             is_working,
+            fingerprint,
             leases: TaskTracker::new(),
             agreed: CancellationToken::new(),
         });
@@ -105,12 +110,8 @@ impl Owners {
     }
 
     /// A hash that is equal on nodes that compute the same owners.
-    pub(super) fn fingerprint(&self) -> u64 {
-        self.ring().map_or(0, |ring| {
-            let pins = xxh64(ring.pins().to_string().as_bytes(), 0);
-            let members = ring.members().iter();
-            members.fold(pins, |hash, name| xxh64(name.as_bytes(), hash))
-        })
+    pub fn fingerprint(&self) -> u64 {
+        self.membership.as_ref().map_or(0, |it| it.fingerprint)
     }
 
     /// Whether this snapshot is still valid for the given active members (sorted by name), pins and

@@ -33,6 +33,8 @@ pub struct PeerRequest {
     pub metadata: Metadata,
     /// The client's address.
     pub client: Option<IpAddr>,
+    /// The [fingerprint](super::Owners::fingerprint) of the agreed ring by which metrics were routed.
+    pub ring: Option<u64>,
     /// The uncompressed payload, in a format defined by the component.
     pub body: Bytes,
 }
@@ -76,6 +78,8 @@ struct WireRequest {
     body: Bytes,
     #[prost(string, tag = "6")]
     client: String,
+    #[prost(fixed64, optional, tag = "7")]
+    ring: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -147,6 +151,7 @@ impl PeerRequest {
             signal: self.signal.to_string(),
             tenant: self.tenant.as_str().to_owned(),
             metadata: self.metadata.iter().map(header).collect(),
+            ring: self.ring,
             // prost omits an empty field.
             body: Bytes::new(),
             client: self
@@ -171,6 +176,7 @@ impl PeerRequest {
             tenant: Tenant::new(&wire.tenant).map_err(|error| unreadable(error.to_string()))?,
             metadata: Metadata::new(pairs.map(|header| (header.name, header.value))),
             client: wire.client.parse().ok(),
+            ring: wire.ring,
             body: wire.body,
         })
     }
@@ -264,6 +270,7 @@ mod tests {
             tenant: Tenant::new(tenant).unwrap(),
             metadata: Metadata::new([("x-a".to_owned(), "1".to_owned())]),
             client: Some([192, 0, 2, 1].into()),
+            ring: Some(7),
             body: Bytes::from_static(body),
         }
     }

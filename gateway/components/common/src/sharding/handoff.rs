@@ -33,6 +33,7 @@ pub fn parcel(component: &str, signal: Signal, item: u64, text: &[u8]) -> PeerRe
         tenant: Tenant::default(),
         metadata: Metadata::default(),
         client: None,
+        ring: None,
         body: body.freeze(),
     }
 }

@@ -127,7 +127,7 @@ impl ShardRouter {
     /// # Errors
     /// If the member did not confirm that the batch is durable.
     pub async fn give(&self, member: &str, batch: &Batch) -> Result<(), PeerError> {
-        self.send(member, batch).await.map(drop)
+        self.send(member, batch, None).await.map(drop)
     }
 
     /// Routes a request to the owners of its shards, and returns once all of them are durable.
@@ -144,13 +144,14 @@ impl ShardRouter {
             // The original keeps its compressed form.
             return self.store(batch).await;
         }
+        let fingerprint = owners.fingerprint();
         let leases = std::iter::repeat_n(lease, shards.len());
         let shards = shards.into_iter().zip(leases);
         let tasks = shards.map(|((owner, shard), lease)| async move {
             if owner == me {
                 self.store(shard).await
             } else {
-                self.forward(owner, shard, lease).await
+                self.forward(owner, shard, fingerprint, lease).await
             }
         });
         combine(join_all(tasks).await)
@@ -191,10 +192,16 @@ impl ShardRouter {
     }
 
     /// Forwards a shard to its owner or, if that is unreachable, to its owners in the next ring.
-    async fn forward(&self, owner: &str, shard: Batch, lease: Lease) -> Result<Accepted, Refusal> {
+    async fn forward(
+        &self,
+        owner: &str,
+        shard: Batch,
+        fingerprint: u64,
+        lease: Lease,
+    ) -> Result<Accepted, Refusal> {
         let mut owners = self.cluster.owners();
         owners.mark_unchanged();
-        let failure = match self.send(owner, &shard).await {
+        let failure = match self.send(owner, &shard, Some(fingerprint)).await {
             Ok(accepted) => return Ok(accepted),
             Err(failure) => failure,
         };
@@ -209,7 +216,7 @@ impl ShardRouter {
             return self.store(shard).await;
         };
         // The keys of a failed member are spread over all others.
-        let failure = &failure;
+        let (failure, fingerprint) = (&failure, current.fingerprint());
         let shards = self.split(&shard, ring, me)?.into_iter();
         let tasks = shards.map(|(successor, shard)| async move {
             if successor == me {
@@ -218,7 +225,7 @@ impl ShardRouter {
             if successor == owner {
                 return self.handle_failure(owner, shard, failure.clone()).await;
             }
-            match self.send(successor, &shard).await {
+            match self.send(successor, &shard, Some(fingerprint)).await {
                 Ok(accepted) => Ok(accepted),
                 Err(failure) => self.handle_failure(successor, shard, failure).await,
             }
@@ -258,7 +265,12 @@ impl ShardRouter {
         Err(refusal)
     }
 
-    async fn send(&self, member: &str, batch: &Batch) -> Result<Accepted, PeerError> {
+    async fn send(
+        &self,
+        member: &str,
+        batch: &Batch,
+        ring: Option<u64>,
+    ) -> Result<Accepted, PeerError> {
         let (signal, body) = self
             .format
             .encode(&batch.payload)
@@ -269,6 +281,7 @@ impl ShardRouter {
             tenant: batch.context.tenant.clone(),
             metadata: batch.context.metadata.clone(),
             client: batch.context.client,
+            ring: ring.filter(|_| signal == Signal::Metrics),
             body,
         };
         let PeerAck { rejected, message } = self.cluster.send(member, request).await?;
@@ -286,6 +299,9 @@ impl ShardRouter {
         if !self.signals.contains(&signal) {
             let message = format!("this node does not accept {signal}; the configurations differ");
             return Err(Refusal::unavailable("no_consumer", message));
+        }
+        if let Some(ring) = request.ring {
+            self.cluster.wait_for_handover_to(ring).await;
         }
         // The peer has validated the request, so a failure here is not the client's fault.
         let payload = self.format.decode(signal, request.body);
