@@ -236,13 +236,15 @@ impl ShardRouter {
     /// Stores a shard that `owner` did not accept on this node, or refuses the client.
     ///
     /// Storing it keeps one full disk from blocking every request. Ordered data is stored only if
-    /// the owner runs another configuration, in which the component may be missing or not clustered.
+    /// the owner refuses it and runs another configuration, in which the component may be missing or
+    /// not clustered.
     async fn handle_failure(
         &self,
         owner: &str,
         shard: Batch,
         failure: PeerError,
     ) -> Result<Accepted, Refusal> {
+        let has_responded = matches!(failure, PeerError::Refused(_));
         let refusal = match failure {
             PeerError::Refused(refusal) => refusal,
             PeerError::Unreachable(reason) => {
@@ -251,8 +253,8 @@ impl ShardRouter {
             }
         };
         let items = shard.items();
-        let may_fail_over =
-            !self.format.is_ordered(shard.signal()) || self.cluster.runs_other_configuration(owner);
+        let may_fail_over = !self.format.is_ordered(shard.signal())
+            || (has_responded && self.cluster.runs_other_configuration(owner));
         if refusal.is_retryable() && may_fail_over {
             let accepted = self.store(shard).await?;
             self.failovers.inc_by(items);
