@@ -25,6 +25,7 @@ use crate::{
     delivery::{
         Verdict,
         bisect::progress::Progress,
+        classify::refusals::Rest,
         payload_format::{Passing, PayloadFormat},
     },
 };
@@ -206,7 +207,8 @@ impl QueueConsumer {
             (candidates(format, &mut scanned, accepted), scanned)
         });
         let (all, mut scanned) = listed.await.ok()?;
-        if all.is_empty() && state.failing().1 >= STALL_TIMEOUT {
+        let is_stalled = state.failing().1 >= STALL_TIMEOUT;
+        if all.is_empty() && is_stalled {
             self.dead_letter_remainders(scanned, state).await;
             return None;
         }
@@ -232,6 +234,13 @@ impl QueueConsumer {
                 prober.tried.clear();
             }
             prober.tried.insert(chosen.id);
+            // The only other items may be invalid ones, which no probe can deliver.
+            if is_stalled
+                && matches!(&verdict, Verdict::Refused(rejection) if rejection.rest != Rest::Unknown)
+            {
+                let scanned = self.scan(state, SCAN_BYTES_MIN).await?;
+                self.dead_letter_remainders(scanned, state).await;
+            }
             return None;
         }
         sender.health.record_accepted(false);

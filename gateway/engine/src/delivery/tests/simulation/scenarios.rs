@@ -387,3 +387,21 @@ fn poison_item_does_not_keep_a_bounded_queue_full() {
         }
     });
 }
+
+#[test]
+fn poison_item_does_not_block_a_queue_that_holds_only_invalid_items() {
+    clock::run(async {
+        let behaviour = Behaviour {
+            series_max: Some(1),
+            ..MIMIR
+        };
+        let (mut gateway, _) = start(Protocol::RemoteWrite, behaviour, false);
+        gateway.submit(0, 0..2, |_| false).await;
+        drain(&gateway).await;
+        gateway.submit(0, 0..2, |series| series == 1).await;
+        gateway.submit(0, [1], |_| false).await;
+        assert!(gateway.wait(30 * MINUTE, Gateway::is_drained).await);
+        assert_eq!(gateway.dead_letters(0).await, [1, 3, 4].into());
+        gateway.stop().await;
+    });
+}
