@@ -430,7 +430,7 @@ pub struct ValidateOptions {
 
     /// Output format
     #[arg(long, default_value = "text")]
-    pub output: Output,
+    pub output: OutputFormat,
 
     /// Report whether each component is the same as in Alloy, better, different or missing
     #[arg(long, conflicts_with = "output")]
@@ -439,7 +439,7 @@ pub struct ValidateOptions {
 
 /// Output formats of `validate` and `wal`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Output {
+pub enum OutputFormat {
     /// Human-readable text
     Text,
     /// JSON
@@ -492,7 +492,7 @@ fn bytes(text: &str) -> Result<u64, String> {
 
 /// Parses `host:port`. As in Alloy, an empty host means all interfaces.
 fn address(text: &str) -> Result<Address, String> {
-    Address::new("tcp", text)
+    Address::new("tcp", text).map_err(|error| error.to_string())
 }
 
 /// Normalises a path prefix: it is empty, or has a leading slash and no trailing slash.

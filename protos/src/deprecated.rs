@@ -13,6 +13,46 @@ pub type Brought = crate::AppliedDeltas;
 #[deprecated = "renamed to `ParseSignalError`"]
 pub type UnknownSignal = crate::ParseSignalError;
 
+/// Former name of [`InvalidReason`](crate::InvalidReason).
+#[deprecated = "renamed to `InvalidReason`"]
+pub type Invalid = crate::InvalidReason;
+
+/// Former name of [`WireErrorKind`](crate::WireErrorKind).
+#[deprecated = "renamed to `WireErrorKind`"]
+pub type Reason = crate::WireErrorKind;
+
+/// Former name of [`SentDeltas`](crate::SentDeltas).
+#[deprecated = "renamed to `SentDeltas`"]
+pub type Parts = crate::SentDeltas;
+
+/// Former name of [`LatestPoints`](crate::LatestPoints).
+#[deprecated = "renamed to `LatestPoints`"]
+pub type Latest = crate::LatestPoints;
+
+/// Former name of [`StartTimePolicy`](crate::StartTimePolicy).
+#[deprecated = "renamed to `StartTimePolicy`"]
+pub type Begin = crate::StartTimePolicy;
+
+/// Former name of [`StartTimes`](crate::StartTimes).
+#[deprecated = "renamed to `StartTimes`"]
+pub type Starts = crate::StartTimes;
+
+/// Former name of [`FirstPointPolicy`](crate::FirstPointPolicy).
+#[deprecated = "renamed to `FirstPointPolicy`"]
+pub type First = crate::FirstPointPolicy;
+
+/// Former name of [`DeltaState`](crate::DeltaState).
+#[deprecated = "renamed to `DeltaState`"]
+pub type Deltas = crate::DeltaState;
+
+/// Former name of [`RunningTotals`](crate::RunningTotals).
+#[deprecated = "renamed to `RunningTotals`"]
+pub type Totals = crate::RunningTotals;
+
+/// Former name of [`SplitPart`](crate::SplitPart).
+#[deprecated = "renamed to `SplitPart`"]
+pub type Part = crate::SplitPart;
+
 pub(crate) mod from_otlp {
     #[deprecated = "renamed to `OutputLimitError`"]
     pub use crate::prometheus::from_otlp::OutputLimitError as TooLarge;

@@ -14,7 +14,7 @@ use axum::{
 
 use crate::{
     app::App,
-    net::gate::{AdminAuth, Verdict},
+    net::admin_auth::{AdminAuth, AuthDecision},
 };
 
 /// The challenge in a 401 response, the same as Alloy's.
@@ -58,7 +58,7 @@ impl AccessPolicy {
     pub(super) async fn check(&self, request: Request, next: Next) -> Response {
         let (path, headers) = (request.uri().path(), request.headers());
         match self.gate.check(path, headers) {
-            Verdict::Pass
+            AuthDecision::Pass
                 if self.needs_login(request.method(), path) && !self.gate.is_logged_in(headers) =>
             {
                 let reason = "this request changes state, and the admin server is reachable from other hosts: \
@@ -66,13 +66,13 @@ impl AccessPolicy {
                               address (--server.http.listen-addr)\n";
                 (StatusCode::FORBIDDEN, reason).into_response()
             }
-            Verdict::Pass => next.run(request).await,
-            Verdict::NotConfigured => {
+            AuthDecision::Pass => next.run(request).await,
+            AuthDecision::NotConfigured => {
                 let reason =
                     "the first configuration is not loaded yet, and it may require a login\n";
                 (StatusCode::SERVICE_UNAVAILABLE, [LOADED_AFTER], reason).into_response()
             }
-            Verdict::Unauthenticated => {
+            AuthDecision::Unauthenticated => {
                 tracing::info!(
                     path,
                     "refused an admin request with missing or invalid credentials"
@@ -124,7 +124,7 @@ mod tests {
     use tower::ServiceExt;
 
     use super::*;
-    use crate::net::gate::Lock;
+    use crate::net::admin_auth::AdminCredentials;
 
     async fn status(gate: &AdminAuth, listen: &str, route: &str, authorization: &str) -> u16 {
         let policy = Arc::new(AccessPolicy {
@@ -175,7 +175,7 @@ mod tests {
         }
         // The configured filter does not cover the route, but the login still counts.
         let hold = gate.hold();
-        let lock = Lock::new("bob", "sesame", vec!["/metrics".to_owned()], true);
+        let lock = AdminCredentials::new("bob", "sesame", vec!["/metrics".to_owned()], true);
         hold.apply(None, Some(Arc::new(lock)));
         for (authorization, expected) in [("Basic Ym9iOnNlc2FtZQ==", 200), ("Basic Ym9iOng=", 403)]
         {

@@ -31,7 +31,7 @@ mod wal;
 
 pub use self::convert::convert;
 pub use self::ottl::ottl;
-pub use self::test::{rehearse, test};
+pub use self::test::{run_trial, test};
 pub use cluster::cluster;
 pub use compare::compare;
 pub use completion::completion;
@@ -55,6 +55,9 @@ use std::{
     io::{self, Write},
     process::ExitCode,
 };
+
+/// The error of a command. It is only printed, so `?` converts any error or message into it.
+type CommandError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Writes to standard output. A closed pipe is not an error.
 fn write_out(text: &str) -> Result<(), String> {

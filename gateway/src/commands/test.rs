@@ -3,10 +3,10 @@
 mod check;
 mod file;
 mod harness;
-mod rehearse;
 mod report;
 mod runner;
 mod threads;
+mod trial;
 
 use std::{
     collections::HashMap,
@@ -18,10 +18,12 @@ use std::{
 
 use tokio::time::Instant;
 
-pub use self::rehearse::rehearse;
+pub use self::trial::run_trial;
+use otelcol::statements::pattern;
+
 use self::{file::TestFile, report::TestResult};
 use super::write_out;
-use crate::{cli::TestOptions, components::otelcol::statements::pattern};
+use crate::cli::TestOptions;
 
 /// File extension of test files.
 const EXTENSION: &str = "test";
@@ -33,13 +35,13 @@ const UNREADABLE: u8 = 2;
 pub fn test(options: &TestOptions) -> ExitCode {
     let tested = run(options).and_then(|(outcomes, has_errors)| {
         write_out(&report::write(&outcomes, options.output))?;
-        Ok(
-            match outcomes.iter().any(|outcome| !outcome.failures.is_empty()) {
-                _ if has_errors => ExitCode::from(UNREADABLE),
-                true => ExitCode::FAILURE,
-                false => ExitCode::SUCCESS,
-            },
-        )
+        Ok(if has_errors {
+            ExitCode::from(UNREADABLE)
+        } else if outcomes.iter().any(|outcome| !outcome.failures.is_empty()) {
+            ExitCode::FAILURE
+        } else {
+            ExitCode::SUCCESS
+        })
     });
     tested.unwrap_or_else(|reason| {
         print_error(&reason);

@@ -10,21 +10,19 @@ use axum::{
     response::{IntoResponse, Response},
     routing,
 };
-use corten::components::remotecfg::messages::{
-    GetConfigRequest, GetConfigResponse, RegisterCollectorRequest, Status,
+use other::remotecfg::messages::{
+    ConfigStatus, GetConfigRequest, GetConfigResponse, RegisterCollectorRequest,
     UnregisterCollectorRequest,
 };
 use prost::Message;
+use test_support::{TIMEOUT, free_address};
 use tokio::{net::TcpListener, task::JoinHandle, time::Duration};
 
-use crate::{
-    gateway::{Gateway, PATIENCE},
-    live::send_log,
-};
+use crate::{gateway::Gateway, live::send_log};
 
 /// How the server responds to a request for the configuration.
 #[derive(Clone, Copy, Default, PartialEq)]
-enum Mood {
+enum ResponseMode {
     /// A valid response.
     #[default]
     Good,
@@ -40,8 +38,8 @@ enum Mood {
 
 /// The server's configuration and the requests it has received.
 #[derive(Default)]
-struct Said {
-    mood: Mood,
+struct ServerState {
+    mood: ResponseMode,
     content: String,
     hash: String,
     registered: Vec<RegisterCollectorRequest>,
@@ -49,15 +47,15 @@ struct Said {
     left: Vec<String>,
 }
 
-struct Server {
+struct MockServer {
     url: String,
-    said: Arc<Mutex<Said>>,
+    said: Arc<Mutex<ServerState>>,
     task: JoinHandle<()>,
 }
 
-impl Server {
+impl MockServer {
     async fn start(content: &str) -> Self {
-        let said = Arc::new(Mutex::new(Said::default()));
+        let said = Arc::new(Mutex::new(ServerState::default()));
         let router = Router::new()
             .route(
                 "/fleet/collector.v1.CollectorService/{method}",
@@ -68,15 +66,15 @@ impl Server {
         let url = format!("http://{}/fleet/", listener.local_addr().unwrap());
         let task = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
         let server = Self { url, said, task };
-        server.say(content);
+        server.set_content(content);
         server
     }
 
-    fn mood(&self, mood: Mood) {
+    fn mood(&self, mood: ResponseMode) {
         self.said.lock().unwrap().mood = mood;
     }
 
-    fn say(&self, content: &str) {
+    fn set_content(&self, content: &str) {
         let mut said = self.said.lock().unwrap();
         said.content = content.to_owned();
         said.hash = format!("hash of {content}");
@@ -84,8 +82,8 @@ impl Server {
     }
 
     /// Waits until the gateway reports this status, and returns the error message.
-    async fn told(&self, status: Status) -> String {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+    async fn told(&self, status: ConfigStatus) -> String {
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             let found = self.said.lock().unwrap().asked.iter().find_map(|request| {
                 let told = request.remote_config_status.as_ref()?;
@@ -104,7 +102,7 @@ impl Server {
 }
 
 async fn answer(
-    State(said): State<Arc<Mutex<Said>>>,
+    State(said): State<Arc<Mutex<ServerState>>>,
     Path(method): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -122,11 +120,11 @@ async fn answer(
     let mood = said.lock().unwrap().mood;
     let proto = [(header::CONTENT_TYPE, "application/proto")];
     match mood {
-        Mood::Good => {}
-        Mood::Silent => std::future::pending().await,
-        Mood::Endless => return (proto, vec![0; 17 << 20]).into_response(),
-        Mood::Garbled => return (proto, vec![0xff; 100]).into_response(),
-        Mood::Page => return "<html>".into_response(),
+        ResponseMode::Good => {}
+        ResponseMode::Silent => std::future::pending().await,
+        ResponseMode::Endless => return (proto, vec![0; 17 << 20]).into_response(),
+        ResponseMode::Garbled => return (proto, vec![0xff; 100]).into_response(),
+        ResponseMode::Page => return "<html>".into_response(),
     }
     let mut said = said.lock().unwrap();
     let answer = match method.as_str() {
@@ -197,7 +195,7 @@ async fn remote_components(gateway: &Gateway) -> String {
 
 /// Waits until the admin server's response contains `words`.
 async fn shows(gateway: &Gateway, path: &str, words: &str) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         let (_, text) = gateway.get(path, &[]).await;
         if text.contains(words) {
@@ -214,11 +212,11 @@ const BLOCK: &str = "/api/v0/web/components/remotecfg";
 
 #[tokio::test]
 async fn remote_configuration_runs_alongside_local_one() {
-    let receiver = loadtest::ports::free(1).unwrap()[0];
+    let receiver = free_address();
     let good = remote(receiver);
-    let server = Server::start(&good).await;
+    let server = MockServer::start(&good).await;
     let gateway = Gateway::start(&block(&server.url, "first", "secret")).await;
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     send_log(receiver, "hello").await;
     {
         let said = server.said.lock().unwrap();
@@ -268,12 +266,12 @@ async fn remote_configuration_runs_alongside_local_one() {
     }
 
     // An invalid configuration is reported, and the previous one keeps running.
-    server.say("otelcol.exporter.debug \"d\" { }\nlogging { }\nnonsense \"x\" { }");
+    server.set_content("otelcol.exporter.debug \"d\" { }\nlogging { }\nnonsense \"x\" { }");
     gateway
         .load(&block(&server.url, "second", "secret"))
         .await
         .unwrap();
-    let reason = server.told(Status::Failed).await;
+    let reason = server.told(ConfigStatus::Failed).await;
     assert!(
         reason.contains("remotecfg:3:1: cannot find the definition"),
         "{reason}"
@@ -296,7 +294,7 @@ async fn remote_configuration_runs_alongside_local_one() {
 
     // Removing the block stops the remote components.
     gateway.load("").await.unwrap();
-    tokio::time::timeout(PATIENCE, async {
+    tokio::time::timeout(TIMEOUT, async {
         while remote_components(&gateway).await.contains("otelcol") {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -309,15 +307,15 @@ async fn remote_configuration_runs_alongside_local_one() {
 
 #[tokio::test]
 async fn unregisters_on_block_removal_and_shutdown() {
-    let server = Server::start("otelcol.exporter.debug \"d\" { }").await;
+    let server = MockServer::start("otelcol.exporter.debug \"d\" { }").await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     gateway.load("").await.unwrap();
     let left = |times: usize| {
         let said = server.said.clone();
         async move {
-            let deadline = tokio::time::Instant::now() + PATIENCE;
+            let deadline = tokio::time::Instant::now() + TIMEOUT;
             while said.lock().unwrap().left.len() < times {
                 assert!(
                     tokio::time::Instant::now() < deadline,
@@ -328,9 +326,9 @@ async fn unregisters_on_block_removal_and_shutdown() {
         }
     };
     left(1).await;
-    server.say("otelcol.exporter.debug \"e\" { }");
+    server.set_content("otelcol.exporter.debug \"e\" { }");
     gateway.load(&text).await.unwrap();
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     gateway.app.drain().await;
     left(2).await;
     assert_eq!(server.said.lock().unwrap().left, ["gateway-1", "gateway-1"]);
@@ -338,11 +336,11 @@ async fn unregisters_on_block_removal_and_shutdown() {
 
 #[tokio::test]
 async fn cached_configuration_runs_while_server_is_down() {
-    let receiver = loadtest::ports::free(1).unwrap()[0];
-    let server = Server::start(&remote(receiver)).await;
+    let receiver = free_address();
+    let server = MockServer::start(&remote(receiver)).await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     server.task.abort();
     let gateway = gateway.restart(&text).await;
     shows(&gateway, COMPONENTS, "otelcol.receiver.otlp.r").await;
@@ -356,15 +354,15 @@ async fn cached_configuration_runs_while_server_is_down() {
 
 #[tokio::test]
 async fn hanging_or_invalid_server_keeps_configuration_running() {
-    let receiver = loadtest::ports::free(1).unwrap()[0];
-    let server = Server::start(&remote(receiver)).await;
+    let receiver = free_address();
+    let server = MockServer::start(&remote(receiver)).await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     for (mood, words) in [
-        (Mood::Endless, "larger than"),
-        (Mood::Garbled, "failed to decode the response"),
-        (Mood::Page, "not an alloy-remote-config API server"),
+        (ResponseMode::Endless, "larger than"),
+        (ResponseMode::Garbled, "failed to decode the response"),
+        (ResponseMode::Page, "not an alloy-remote-config API server"),
     ] {
         server.mood(mood);
         let other = block(&server.url, words, "secret");
@@ -374,7 +372,7 @@ async fn hanging_or_invalid_server_keeps_configuration_running() {
         send_log(receiver, "still there").await;
     }
     // The cached configuration starts without waiting for an unresponsive server.
-    server.mood(Mood::Silent);
+    server.mood(ResponseMode::Silent);
     let gateway = gateway.restart(&text).await;
     shows(&gateway, COMPONENTS, "otelcol.receiver.otlp.r").await;
     assert_eq!(gateway.get("/-/ready", &[]).await.0, 200);
@@ -387,10 +385,10 @@ async fn hanging_or_invalid_server_keeps_configuration_running() {
 
 #[tokio::test]
 async fn corrupt_cache_does_not_prevent_startup() {
-    let server = Server::start("otelcol.exporter.debug \"d\" { }").await;
+    let server = MockServer::start("otelcol.exporter.debug \"d\" { }").await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     let kept = std::fs::read_dir(gateway.folder().join("remotecfg")).unwrap();
     let kept: Vec<_> = kept.map(|entry| entry.unwrap().path()).collect();
     assert_eq!(kept.len(), 1, "{kept:?}");
@@ -407,22 +405,22 @@ async fn corrupt_cache_does_not_prevent_startup() {
 
 #[tokio::test]
 async fn polling_detects_changed_and_unchanged_configuration() {
-    let server = Server::start("otelcol.exporter.debug \"d\" { }").await;
+    let server = MockServer::start("otelcol.exporter.debug \"d\" { }").await;
     let text = block(&server.url, "first", "secret")
         .replace("remotecfg {", "remotecfg {\npoll_frequency = \"10s\"");
     let gateway = Gateway::start(&text).await;
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
     shows(&gateway, "/metrics", "remotecfg_last_load_not_modified 1\n").await;
-    server.say("otelcol.exporter.debug \"d\" {");
-    let reason = server.told(Status::Failed).await;
+    server.set_content("otelcol.exporter.debug \"d\" {");
+    let reason = server.told(ConfigStatus::Failed).await;
     assert!(reason.contains("remotecfg:1"), "{reason}");
     let (_, metrics) = gateway.get("/metrics", &[]).await;
     assert!(
         metrics.contains("remotecfg_last_load_successful 0\n"),
         "{metrics}"
     );
-    server.say("otelcol.exporter.debug \"d\" { }");
-    server.told(Status::Applied).await;
+    server.set_content("otelcol.exporter.debug \"d\" { }");
+    server.told(ConfigStatus::Applied).await;
     shows(&gateway, "/metrics", "remotecfg_last_load_successful 1\n").await;
     // A missing module is retried even if the remote configuration is unchanged.
     let module = gateway.folder().join("module.alloy");
@@ -430,11 +428,11 @@ async fn polling_detects_changed_and_unchanged_configuration() {
         "import.file \"m\" {{ filename = \"{}\" }}",
         module.display()
     );
-    server.say(&import);
-    let reason = server.told(Status::Failed).await;
+    server.set_content(&import);
+    let reason = server.told(ConfigStatus::Failed).await;
     assert!(reason.contains("import.file.m"), "{reason}");
     std::fs::write(module, "").unwrap();
-    server.told(Status::Applied).await;
+    server.told(ConfigStatus::Applied).await;
 }
 
 #[tokio::test]

@@ -6,19 +6,19 @@ use std::sync::{
 };
 
 use corten::graph::HealthState;
-use loadtest::testkit::eventually;
+use test_support::eventually;
 
 use crate::{
     parts::*,
     remote::becomes,
-    server::{Asked, serve},
+    server::{ReceivedRequest, serve},
 };
 
 #[tokio::test]
 async fn dependents_wait_for_remote_value_and_follow_it() {
     let answer = Arc::new(Mutex::new((200, " one\n")));
     let given = answer.clone();
-    let address = serve(move |asked: &Asked| {
+    let address = serve(move |asked: &ReceivedRequest| {
         let (status, text) = *given.lock().unwrap();
         (
             status,
@@ -37,7 +37,7 @@ async fn dependents_wait_for_remote_value_and_follow_it() {
     );
     let engine = Arc::new(engine());
     load(&engine, &text).await;
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     let (user, source) = ("test.sink.user1", "remote.http.v1");
     assert_eq!(seen(user).notes, ["one\n/a"]);
     *answer.lock().unwrap() = (503, "");
@@ -96,7 +96,7 @@ async fn s3_object_may_appear_after_startup() {
     let engine = Arc::new(engine());
     let text = format!("{late}\n{missing}\ntest.sink \"s3\" {{ note = remote.s3.late.content }}");
     load(&engine, &text).await;
-    let _following = Following::of(&engine);
+    let _following = ExportPropagation::of(&engine);
     eventually(async || seen("test.sink.s3").notes == ["", "one"]).await;
     let missing = "remote.s3.missing";
     becomes(&engine, missing, HealthState::Unhealthy, "404").await;
@@ -105,7 +105,7 @@ async fn s3_object_may_appear_after_startup() {
 
 #[tokio::test]
 async fn kubernetes_object_data_is_exported_by_key() {
-    let address = serve(|asked: &Asked| {
+    let address = serve(|asked: &ReceivedRequest| {
         let object = match asked.path.as_str() {
             "/api/v1/namespaces/apps/secrets/loki" => {
                 r#"{"kind":"Secret","metadata":{"name":"loki"},"data":{"user":"YWRhbQ==","key":"c2VzYW1l"}}"#
@@ -149,7 +149,7 @@ async fn kubernetes_object_data_is_exported_by_key() {
 
 #[tokio::test]
 async fn vault_requests_use_the_login_token() {
-    let address = serve(|asked: &Asked| {
+    let address = serve(|asked: &ReceivedRequest| {
         let body = String::from_utf8_lossy(&asked.body).into_owned();
         let (status, text) = match (asked.method.as_str(), asked.path.as_str()) {
             ("PUT", "/v1/sys/wrapping/unwrap") if asked.header("x-vault-token") == "wrapped" => {
@@ -208,4 +208,60 @@ async fn vault_requests_use_the_login_token() {
     let found = refused(&engine(), &vault(whole, "auth.token { token = \"x\" }")).await;
     assert!(found.contains("403 Forbidden permission denied"), "{found}");
     assert!(check(&vault(whole, "")).contains("needs one auth block"));
+}
+
+#[tokio::test]
+async fn vault_token_is_renewed_and_replaced_only_when_denied() {
+    let counters: Arc<[AtomicU64; 3]> = Arc::default();
+    let served = counters.clone();
+    let address = serve(move |request: &ReceivedRequest| {
+        let [logins, renewals, reads] = &*served;
+        // The first token is renewed after six seconds, and is then revoked.
+        let lease = |seconds: u64| {
+            let token = logins.load(Ordering::SeqCst);
+            format!(
+                r#"{{"auth":{{"client_token":"t{token}","lease_duration":{seconds},"renewable":true}}}}"#
+            )
+        };
+        let is_revoked = renewals.load(Ordering::SeqCst) > 0;
+        let (status, body) = match request.path.as_str() {
+            "/v1/auth/approle/login" => {
+                logins.fetch_add(1, Ordering::SeqCst);
+                (200, lease(if is_revoked { 3600 } else { 9 }))
+            }
+            "/v1/auth/token/renew-self" => {
+                renewals.fetch_add(1, Ordering::SeqCst);
+                (200, lease(3600))
+            }
+            _ if is_revoked && request.header("x-vault-token") == "t1" => (403, "{}".to_owned()),
+            _ => {
+                reads.fetch_add(1, Ordering::SeqCst);
+                (200, r#"{"data":{"data":{"user":"me"}}}"#.to_owned())
+            }
+        };
+        (status, Vec::new(), body.into())
+    });
+    let configuration = format!(
+        "remote.vault \"renewed\" {{
+            server           = \"http://{address}\"
+            path             = \"kv/loki\"
+            reread_frequency = \"100ms\"
+            auth.approle {{
+                role_id = \"corten\"
+                secret  = \"once\"
+            }}
+        }}"
+    );
+    let engine = engine();
+    load(&engine, &configuration).await;
+    let counts = || {
+        counters
+            .each_ref()
+            .map(|count| count.load(Ordering::SeqCst))
+    };
+    eventually(async || counts()[0] == 2).await;
+    let reads = counts()[2];
+    eventually(async || counts()[2] >= reads + 3).await;
+    assert_eq!(counts()[..2], [2, 1], "logins and renewals");
+    engine.stop().await;
 }

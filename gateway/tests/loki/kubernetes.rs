@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use axum::{body::Body, http::Response};
 use jiff::Timestamp;
 use serde_json::{Value, json};
-
-use super::{
-    api::{Api, Instead, gone},
-    gateway::{Gateway, free},
-    stand_in::Loki,
+use test_support::{
+    ReceiverGateway, free_port,
+    kubernetes::{Instead, MockApiServer, gone},
+    loki::Loki,
 };
 
 const POD: &str = "/api/v1/namespaces/shop/pods/web";
@@ -27,7 +26,7 @@ fn configuration(source: &str, loki: &str) -> String {
     )
 }
 
-fn pods(api: &Api) -> String {
+fn pods(api: &MockApiServer) -> String {
     format!(
         r#"loki.source.kubernetes "in" {{
             client {{
@@ -48,7 +47,7 @@ fn pods(api: &Api) -> String {
 
 /// Waits until exactly this many lines have been accepted across all restarts. More would mean
 /// duplicates.
-async fn until_taken(gateway: &Gateway, component: &str, count: usize) {
+async fn until_taken(gateway: &ReceiverGateway, component: &str, count: usize) {
     let row = format!(
         "corten_ledger_items_total{{component=\"{component}\",signal=\"logs\",tenant=\"\",\
          outcome=\"accepted\",reason=\"\"}} {count}\n"
@@ -68,9 +67,9 @@ async fn pod_lines_are_read_once_across_failures() {
     const IN: &str = "loki.source.kubernetes.in";
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let mut api = Api::start().await;
+    let mut api = MockApiServer::start().await;
     let mut expected = BTreeSet::new();
-    let mut write = |api: &Api, tenths: i64, line: &str| {
+    let mut write = |api: &MockApiServer, tenths: i64, line: &str| {
         api.write(POD, at(tenths), line);
         let time = at(tenths).as_nanosecond();
         expected.insert((i64::try_from(time).unwrap(), line.to_owned()));
@@ -80,9 +79,9 @@ async fn pod_lines_are_read_once_across_failures() {
     for (tenths, line) in [(1, "one"), (1, "two"), (4, "three"), (3, "four"), (5, "")] {
         write(&api, tenths, line);
     }
-    let ports = free();
+    let ports = free_port();
     let configuration = configuration(&pods(&api), &address);
-    let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 5).await;
     // New lines are followed.
     write(&api, 5, "same time");
@@ -99,7 +98,7 @@ async fn pod_lines_are_read_once_across_failures() {
     write(&api, 6, "last words");
     api.begin(POD);
     write(&api, 7, "first words");
-    gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 9).await;
 
     // The log is rotated while the connection is down, so all remaining lines are new.
@@ -166,7 +165,7 @@ async fn events_are_read_once_across_kills_and_expired_versions() {
     const IN: &str = "loki.source.kubernetes_events.in";
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     let say = |name: &str, second| api.set(EVENTS, name, Some(event(name, second, name)));
     say("a", 5);
     say("b", 3);
@@ -181,8 +180,8 @@ async fn events_are_read_once_across_kills_and_expired_versions() {
         api.address
     );
     let configuration = configuration(&source, &address);
-    let ports = free();
-    let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    let ports = free_port();
+    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 2).await;
     // An event that is older than the last one, and one that recurs.
     say("c", 1);
@@ -193,7 +192,7 @@ async fn events_are_read_once_across_kills_and_expired_versions() {
     gateway.kill().await;
     say("d", 2);
     let lists = api.asked(false).len();
-    gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 5).await;
     assert_eq!(
         api.asked(false).len(),
@@ -205,11 +204,11 @@ async fn events_are_read_once_across_kills_and_expired_versions() {
     gateway.kill().await;
     say("e", 2);
     api.forget();
-    gateway = Gateway::start(folder.path(), &configuration, ports).await;
+    gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 6).await;
     // The version can also expire during a watch.
     say("f", 7);
-    api.say(EVENTS, |_| gone());
+    api.send_event(EVENTS, |_| gone());
     say("g", 8);
     until_taken(&gateway, IN, 8).await;
     loki.until_lines(8).await;
@@ -238,7 +237,7 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
     ];
     let folder = tempfile::tempdir().unwrap();
     let (_loki, address) = Loki::start().await;
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     api.set(EVENTS, "a", Some(event("a", 1, "a")));
     let theirs = EVENTS.replace("shop", "theirs");
     api.set(&theirs, "b", Some(event("b", 1, "b")));
@@ -269,7 +268,7 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
         api.address
     );
     let configuration = configuration(&source, &address);
-    let gateway = Gateway::start(folder.path(), &configuration, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
     for (id, what, _) in SOURCES {
         until_taken(&gateway, id, 1).await;
         let page = format!("/api/v0/web/components/{id}");
@@ -294,7 +293,7 @@ async fn podlogs_resources_select_pods() {
     const IN: &str = "loki.source.podlogs.in";
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let api = Api::start().await;
+    let api = MockApiServer::start().await;
     for name in ["web", "db"] {
         let path = format!("/api/v1/namespaces/shop/pods/{name}");
         api.begin(&path);
@@ -332,7 +331,7 @@ async fn podlogs_resources_select_pods() {
         api.address
     );
     let configuration = configuration(&source, &address);
-    let gateway = Gateway::start(folder.path(), &configuration, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
     until_taken(&gateway, IN, 1).await;
     // The resource now selects another pod.
     api.set(resources, "some", Some(resource("db")));

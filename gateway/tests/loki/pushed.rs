@@ -3,23 +3,20 @@
 use std::collections::BTreeMap;
 
 use loadtest::ports;
+use test_support::{ReceiverGateway, free_port, loki::Loki};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, UdpSocket},
 };
 
-use super::{
-    filelog::{arrived, way},
-    gateway::{Gateway, free},
-    stand_in::Loki,
-};
+use super::filelog::{arrived, way};
 
 const OUTPUT: &str = "output {
     logs = [otelcol.processor.attributes.hints.input]
 }";
 
 /// Writes to a server and returns its first response bytes.
-async fn ask(address: &str, bytes: &[u8]) -> Vec<u8> {
+async fn send_request(address: &str, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(bytes).await.unwrap();
     let mut answer = vec![0; 4096];
@@ -53,7 +50,7 @@ async fn tcp_lines_and_syslog_messages_become_records() {
         {}",
         way(&address, "net.peer.ip, hostname, appname")
     );
-    let gateway = Gateway::start(folder.path(), &config, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &config, free_port()).await;
     let mut lines = TcpStream::connect(&gateway.api).await.unwrap();
     lines.write_all(b"one line\nand half").await.unwrap();
     lines.write_all(b" another\n").await.unwrap();
@@ -90,14 +87,20 @@ async fn fluent_forward_chunks_are_acknowledged() {
         {}",
         way(&address, "fluent.tag")
     );
-    let gateway = Gateway::start(folder.path(), &config, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &config, free_port()).await;
     // ["t", [[1700000000, {"log": "line"}]], {"chunk": "c"}]
     let mut event = b"\x93\xa1t\x91\x92\xce".to_vec();
     event.extend(1_700_000_000_u32.to_be_bytes());
     event.extend(b"\x81\xa3log\xa4line\x81\xa5chunk\xa1c");
-    assert_eq!(ask(&gateway.api, &event).await, b"\x81\xa3ack\xa1c");
+    assert_eq!(
+        send_request(&gateway.api, &event).await,
+        b"\x81\xa3ack\xa1c"
+    );
     // Invalid data closes the connection without a response.
-    assert_eq!(ask(&gateway.api, b"\xc1GET / HTTP/1.1\r\n").await, b"");
+    assert_eq!(
+        send_request(&gateway.api, b"\xc1GET / HTTP/1.1\r\n").await,
+        b""
+    );
     let found = arrived(&loki, 1).await;
     assert_eq!(found["line"].1, r#"{exporter="OTLP", fluent_tag="t"}"#);
     let heartbeat = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -117,7 +120,7 @@ async fn splunk_hec_responses_match_splunk() {
         {}",
         way(&address, "field")
     );
-    let gateway = Gateway::start(folder.path(), &config, free()).await;
+    let gateway = ReceiverGateway::start(folder.path(), &config, free_port()).await;
     let post = async |path: &str, body: &'static str| {
         let path = format!("/services/collector{path}");
         let (status, said) = gateway.post(&path, &[], body).await;

@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use maud::{Markup, html};
 
 use crate::{
-    Frame,
-    frame::{Tab, nothing},
+    PageContext,
+    frame::{NavigationTab, nothing},
     pipeline::trail,
 };
 
@@ -17,7 +17,7 @@ const WRITTEN: &str = "Enter one item per line: a log line, a sample, an OTLP re
 
 /// The data for the "Try a change" page.
 #[derive(Clone, Debug, Default)]
-pub struct Trial {
+pub struct TrialPage {
     /// The component's id.
     pub component: String,
     /// The enclosing module's ID, or empty at the top level.
@@ -58,9 +58,9 @@ pub struct TrialOutput {
     pub after: Result<Vec<String>, String>,
 }
 
-impl Trial {
+impl TrialPage {
     /// Renders the page.
-    pub fn render(&self, frame: &Frame) -> String {
+    pub fn render(&self, frame: &PageContext) -> String {
         let rows = self.block.lines().count().clamp(8, 30);
         let content = html! {
             p.trail { (trail(frame, &self.module)) }
@@ -89,7 +89,11 @@ impl Trial {
             @if !self.failure.is_empty() { p.error role="alert" { (self.failure) } }
             @if let Some(outcome) = &self.outcome { (outcome.draw()) }
         };
-        frame.form_page(Tab::Pipeline, &format!("Try {}", self.component), &content)
+        frame.form_page(
+            NavigationTab::Pipeline,
+            &format!("Try {}", self.component),
+            &content,
+        )
     }
 
     fn faults(&self) -> Markup {
@@ -103,7 +107,7 @@ impl Trial {
     }
 
     /// Renders the note on where the input comes from.
-    fn source(&self, frame: &Frame) -> Markup {
+    fn source(&self, frame: &PageContext) -> Markup {
         let wait = format!("{}?wait=60", frame.trial(&self.component));
         html! {
             p.note {
@@ -178,7 +182,7 @@ mod tests {
     #[test]
     fn differences_are_highlighted() {
         let items = |items: &[&str]| Ok(items.iter().map(|item| (*item).to_owned()).collect());
-        let trial = Trial {
+        let trial = TrialPage {
             component: "loki.process.a".into(),
             block: "</textarea><script>".into(),
             faults: vec![BlockDiagnostic {
@@ -190,7 +194,7 @@ mod tests {
                 before: items(&["a", "a", "b"]),
                 after: items(&["a", "<c>"]),
             }),
-            ..Trial::default()
+            ..TrialPage::default()
         };
         let page = trial.render(&frame());
         for expected in [

@@ -3,14 +3,16 @@
 use std::collections::HashMap;
 
 use super::point_value::{Discontinuity, PointValue};
-use super::{Converted, DELTA, ExpiringState, NO_VALUE, Outcome, UndoableState, convert, is_total};
+use super::{
+    Converted, DELTA, ExpiringState, NO_VALUE, PointOutcome, UndoableState, convert, is_total,
+};
 use crate::field::write_fixed64;
 use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric};
 
 /// How to handle the first point of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum First {
+pub enum FirstPointPolicy {
     /// Keep it if the series started after this time, in Unix nanoseconds, so that it cannot have
     /// been counted before.
     Since(u64),
@@ -22,12 +24,12 @@ pub enum First {
 
 /// The cumulative value already sent for each series.
 #[derive(Debug, Default)]
-pub struct Deltas {
-    series: HashMap<Identity, Sent>,
+pub struct DeltaState {
+    series: HashMap<Identity, SentTotal>,
 }
 
 #[derive(Debug)]
-struct Sent {
+struct SentTotal {
     /// Time of the last point.
     time: u64,
     total: PointValue,
@@ -35,17 +37,17 @@ struct Sent {
 
 /// The deltas that a request carries, to be undone if it is not accepted.
 #[derive(Debug, Default)]
-pub struct Parts(Vec<Part>);
+pub struct SentDeltas(Vec<SentDelta>);
 
 #[derive(Debug)]
-struct Part {
+struct SentDelta {
     series: Identity,
     amount: PointValue,
     /// Times of the previous point and of this one.
     times: (u64, u64),
 }
 
-impl ExpiringState for Deltas {
+impl ExpiringState for DeltaState {
     fn forget(&mut self, before: u64) {
         self.series.retain(|_, sent| sent.time >= before);
     }
@@ -55,12 +57,12 @@ impl ExpiringState for Deltas {
     }
 }
 
-impl UndoableState for Deltas {
-    type Parts = Parts;
+impl UndoableState for DeltaState {
+    type Parts = SentDeltas;
 
     /// The deltas of a refused request are added to the next points.
-    fn take_back(&mut self, parts: Parts) {
-        for Part {
+    fn take_back(&mut self, parts: SentDeltas) {
+        for SentDelta {
             series,
             amount,
             times: (before, time),
@@ -76,16 +78,16 @@ impl UndoableState for Deltas {
     }
 }
 
-impl Deltas {
+impl DeltaState {
     /// Converts the `chosen` monotonic cumulative metrics. The body must have passed
     /// [`check`](crate::check()).
     pub fn convert(
         &mut self,
         body: &[u8],
-        first: First,
+        first: FirstPointPolicy,
         chosen: impl Fn(Metric<'_>) -> bool,
-    ) -> (Converted, Parts) {
-        let mut parts = Parts::default();
+    ) -> (Converted, SentDeltas) {
+        let mut parts = SentDeltas::default();
         let chosen = |metric: Metric<'_>| is_total(metric) && chosen(metric);
         let converted = convert(body, Some(DELTA), chosen, |point, series| {
             self.point(point, series, first, &mut parts)
@@ -97,14 +99,14 @@ impl Deltas {
         &mut self,
         point: DataPoint<'_>,
         mut series: Vec<u8>,
-        first: First,
-        parts: &mut Parts,
-    ) -> Outcome {
+        first: FirstPointPolicy,
+        parts: &mut SentDeltas,
+    ) -> PointOutcome {
         if point.flags() & NO_VALUE != 0 {
-            return Outcome::Dropped("no_value");
+            return PointOutcome::Dropped("no_value");
         }
         let Some(total) = PointValue::read(point).filter(|total| !total.is_nan()) else {
-            return Outcome::Kept;
+            return PointOutcome::Kept;
         };
         let (start, time) = (point.start_time_unix_nano(), point.time_unix_nano());
         // A new start time makes a new series.
@@ -114,22 +116,22 @@ impl Deltas {
         let (before, amount) = match self.series.get(&series) {
             None => {
                 let counts = match first {
-                    First::Since(begin) => start >= begin && time != start,
-                    First::Kept => true,
-                    First::Dropped => false,
+                    FirstPointPolicy::Since(begin) => start >= begin && time != start,
+                    FirstPointPolicy::Kept => true,
+                    FirstPointPolicy::Dropped => false,
                 };
                 if !counts {
-                    self.series.insert(series, Sent { time, total });
-                    return Outcome::Dropped("initial");
+                    self.series.insert(series, SentTotal { time, total });
+                    return PointOutcome::Dropped("initial");
                 }
                 (start, total.clone())
             }
-            Some(sent) if time < sent.time => return Outcome::Dropped("older"),
+            Some(sent) if time < sent.time => return PointOutcome::Dropped("older"),
             Some(sent) => match total.since(&sent.total) {
                 Ok(amount) => (sent.time, amount),
                 Err(why) => {
-                    self.series.insert(series, Sent { time, total });
-                    return Outcome::Dropped(match why {
+                    self.series.insert(series, SentTotal { time, total });
+                    return PointOutcome::Dropped(match why {
                         Discontinuity::Reset => "reset",
                         Discontinuity::Buckets => "bucket_mismatch",
                     });
@@ -137,12 +139,13 @@ impl Deltas {
             },
         };
         let changed = amount.write(point, before);
-        self.series.insert(series.clone(), Sent { time, total });
-        parts.0.push(Part {
+        self.series
+            .insert(series.clone(), SentTotal { time, total });
+        parts.0.push(SentDelta {
             series,
             amount,
             times: (before, time),
         });
-        Outcome::Changed(changed)
+        PointOutcome::Changed(changed)
     }
 }

@@ -1,23 +1,26 @@
 //! Fetches Microsoft Entra ID access tokens for Azure services.
 
 use std::{
+    io,
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
-use ::kafka::sasl::Tokens;
+use ::kafka::sasl::TokenProvider;
 use bytes::Bytes;
 use engine::{
     boxed,
-    net::client::{Answer, Client},
+    net::client::{BackendResponse, Client, NoResponseError},
 };
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header::CONTENT_TYPE};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header::CONTENT_TYPE,
+};
 use http_body_util::Full;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use syntax::Secret;
 
-use crate::blocks::http_client::HttpClientArguments;
+use crate::blocks::http_client::{HttpClientArguments, HttpClientError};
 
 /// Timeout for token requests.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,7 +40,7 @@ type Variable = dyn Fn(&str) -> Option<String> + Send + Sync;
 
 /// The identity to request tokens for.
 #[derive(Clone, Debug)]
-pub enum Identity {
+pub enum AzureIdentity {
     /// A client secret or workload identity from the environment, or else the managed identity.
     Environment {
         /// The tenant to use if the environment has none.
@@ -62,14 +65,14 @@ pub enum Identity {
 
 /// An access token and its expiry time.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Token {
+pub struct AzureToken {
     pub text: String,
     pub until: SystemTime,
 }
 
 /// Fetches tokens for one identity.
-pub struct TokenSource {
-    identity: Identity,
+pub struct AzureTokenSource {
+    identity: AzureIdentity,
     authority: &'static str,
     scopes: Vec<String>,
     variable: Box<Variable>,
@@ -87,16 +90,43 @@ struct TokenRequest {
     header: Option<(&'static str, String)>,
 }
 
-impl TokenSource {
+/// Why a token from Azure is unavailable.
+#[derive(Debug, thiserror::Error)]
+pub enum AzureError {
+    /// The file with the pod's federated token cannot be read.
+    #[error("cannot read {path}: {source}")]
+    Read { path: String, source: io::Error },
+    /// The token request failed for one of the reasons below.
+    #[error("failed to get a token from Azure: {0}")]
+    Token(#[source] Box<Self>),
+    /// The URL of the token endpoint is invalid.
+    #[error("{0} is not a valid URL")]
+    InvalidUrl(String),
+    /// The environment variable contains characters that a header cannot carry.
+    #[error("IDENTITY_HEADER is not a valid HTTP header value")]
+    IdentityHeader,
+    /// The token endpoint is unreachable, or the connection failed.
+    #[error(transparent)]
+    NoResponse(#[from] NoResponseError),
+    /// The token endpoint returned no token.
+    #[error("{server} returned {status}: {reason}")]
+    Rejected {
+        server: String,
+        status: StatusCode,
+        reason: String,
+    },
+}
+
+impl AzureTokenSource {
     /// Creates a token source for `scopes`.
     ///
     /// # Errors
     /// Fails if the HTTP client cannot be created.
     pub fn new(
-        identity: Identity,
+        identity: AzureIdentity,
         authority: &'static str,
         scopes: &[String],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, HttpClientError> {
         let client = |proxy_from_environment| {
             let arguments = HttpClientArguments {
                 proxy_from_environment,
@@ -119,27 +149,27 @@ impl TokenSource {
     /// # Errors
     /// Fails if the credentials are unavailable or the request fails.
     #[boxed]
-    pub async fn token(&self) -> Result<Token, String> {
+    pub async fn token(&self) -> Result<AzureToken, AzureError> {
         let token_request = self.token_request()?;
         let client = match token_request.form {
             Some(_) => &self.client,
             None => &self.near,
         };
         let token = fetch(client, token_request).await;
-        token.map_err(|why| format!("failed to get a token from Azure: {why}"))
+        token.map_err(|error| AzureError::Token(Box::new(error)))
     }
 
     /// Builds the token request for the identity.
-    fn token_request(&self) -> Result<TokenRequest, String> {
+    fn token_request(&self) -> Result<TokenRequest, AzureError> {
         match &self.identity {
-            Identity::Environment { tenant } => self.of_environment(tenant),
-            Identity::Machine { client } => Ok(self.of_machine(client)),
-            Identity::Application {
+            AzureIdentity::Environment { tenant } => self.of_environment(tenant),
+            AzureIdentity::Machine { client } => Ok(self.of_machine(client)),
+            AzureIdentity::Application {
                 tenant,
                 client,
                 secret,
             } => Ok(self.of_client(tenant, client, &of_secret(secret.expose()))),
-            Identity::Pod {
+            AzureIdentity::Pod {
                 tenant,
                 client,
                 file,
@@ -152,7 +182,7 @@ impl TokenSource {
         }
     }
 
-    fn of_environment(&self, tenant: &str) -> Result<TokenRequest, String> {
+    fn of_environment(&self, tenant: &str) -> Result<TokenRequest, AzureError> {
         let variable = &self.variable;
         let client = variable("AZURE_CLIENT_ID");
         let given = Some(tenant.to_owned()).filter(|tenant| !tenant.is_empty());
@@ -216,13 +246,13 @@ impl TokenSource {
 ///
 /// # Errors
 /// Fails if the HTTP client cannot be created.
-pub fn tokens(scopes: &[String]) -> Result<Tokens, String> {
+pub fn tokens(scopes: &[String]) -> Result<TokenProvider, HttpClientError> {
     let tenant = String::new();
-    let bank = TokenSource::new(Identity::Environment { tenant }, AUTHORITY, scopes)?;
+    let bank = AzureTokenSource::new(AzureIdentity::Environment { tenant }, AUTHORITY, scopes)?;
     let bank = Arc::new(bank);
-    Ok(Tokens::new(move |_| {
+    Ok(TokenProvider::new(move |_| {
         let bank = bank.clone();
-        Box::pin(async move { bank.token().await.map(|token| token.text) })
+        Box::pin(async move { Ok(bank.token().await?.text) })
     }))
 }
 
@@ -236,9 +266,12 @@ fn of_secret(secret: &str) -> String {
 }
 
 /// Returns the form fields for a federated token. The file is read every time because it rotates.
-fn of_file(file: &str) -> Result<String, String> {
+fn of_file(file: &str) -> Result<String, AzureError> {
     let token = std::fs::read_to_string(file);
-    let token = token.map_err(|error| format!("cannot read {file}: {error}"))?;
+    let token = token.map_err(|source| AzureError::Read {
+        path: file.to_owned(),
+        source,
+    })?;
     let kind = encode("urn:ietf:params:oauth:client-assertion-type:jwt-bearer");
     let token = encode(token.trim());
     Ok(format!(
@@ -246,16 +279,15 @@ fn of_file(file: &str) -> Result<String, String> {
     ))
 }
 
-async fn fetch(client: &Client, token_request: TokenRequest) -> Result<Token, String> {
+async fn fetch(client: &Client, token_request: TokenRequest) -> Result<AzureToken, AzureError> {
     let url: Uri = token_request
         .url
         .parse()
-        .map_err(|_| format!("{} is not a valid URL", token_request.url))?;
+        .map_err(|_| AzureError::InvalidUrl(token_request.url.clone()))?;
     let place = url.authority().map(ToString::to_string).unwrap_or_default();
     let mut headers = HeaderMap::new();
     if let Some((name, value)) = token_request.header {
-        let mut value = HeaderValue::from_str(&value)
-            .map_err(|_| "IDENTITY_HEADER is not a valid HTTP header value".to_owned())?;
+        let mut value = HeaderValue::from_str(&value).map_err(|_| AzureError::IdentityHeader)?;
         value.set_sensitive(true);
         headers.insert(HeaderName::from_static(name), value);
     }
@@ -270,21 +302,24 @@ async fn fetch(client: &Client, token_request: TokenRequest) -> Result<Token, St
     *request.method_mut() = method;
     *request.uri_mut() = url;
     *request.headers_mut() = headers;
-    let answer = client.send(request, TIMEOUT).await;
-    token(&place, &answer.map_err(|error| error.to_string())?)
+    token(&place, &client.send(request, TIMEOUT).await?)
 }
 
-fn token(place: &str, answer: &Answer) -> Result<Token, String> {
+fn token(place: &str, answer: &BackendResponse) -> Result<AzureToken, AzureError> {
     let said: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     match said["access_token"].as_str() {
-        Some(token) if answer.status.is_success() => Ok(Token {
+        Some(token) if answer.status.is_success() => Ok(AzureToken {
             text: token.to_owned(),
             until: until(&said),
         }),
         _ => {
             let why = said["error_description"].as_str().unwrap_or_default();
             let why = why.lines().next().unwrap_or_default();
-            Err(format!("{place} returned {}: {why}", answer.status))
+            Err(AzureError::Rejected {
+                server: place.to_owned(),
+                status: answer.status,
+                reason: why.to_owned(),
+            })
         }
     }
 }
@@ -309,27 +344,28 @@ mod tests {
     use super::*;
 
     fn asked_as(
-        identity: Identity,
+        identity: AzureIdentity,
         variables: &'static [(&str, &str)],
     ) -> Result<TokenRequest, String> {
         let scopes = ["https://hub.example/.default".to_owned()];
-        let mut bank = TokenSource::new(identity, AUTHORITY, &scopes)?;
+        let mut bank = AzureTokenSource::new(identity, AUTHORITY, &scopes)
+            .map_err(|error| error.to_string())?;
         bank.variable = Box::new(move |name| {
             let found = variables.iter().find(|(known, _)| *known == name);
             found.map(|(_, value)| (*value).to_owned())
         });
-        bank.token_request()
+        bank.token_request().map_err(|error| error.to_string())
     }
 
     fn asked(variables: &'static [(&str, &str)]) -> Result<TokenRequest, String> {
         let tenant = String::new();
-        asked_as(Identity::Environment { tenant }, variables)
+        asked_as(AzureIdentity::Environment { tenant }, variables)
     }
 
     #[test]
     fn request_uses_configured_identity() {
         let (tenant, client) = ("us".to_owned(), "me".to_owned());
-        let application = Identity::Application {
+        let application = AzureIdentity::Application {
             tenant: tenant.clone(),
             client: client.clone(),
             secret: "s3cret".into(),
@@ -345,7 +381,7 @@ mod tests {
                 .unwrap()
                 .ends_with("&client_secret=s3cret")
         );
-        let machine = Identity::Machine {
+        let machine = AzureIdentity::Machine {
             client: client.clone(),
         };
         let variables = &[
@@ -363,7 +399,7 @@ mod tests {
         );
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "t0ken\n").unwrap();
-        let pod = Identity::Pod {
+        let pod = AzureIdentity::Pod {
             tenant,
             client,
             file: file.path().to_string_lossy().into_owned(),
@@ -409,17 +445,17 @@ mod tests {
 
     #[test]
     fn parses_token_and_error_responses() {
-        let answer = |status: u16, body: &'static str| Answer {
+        let answer = |status: u16, body: &'static str| BackendResponse {
             status: status.try_into().unwrap(),
             headers: HeaderMap::new(),
             body: Bytes::from_static(body.as_bytes()),
         };
         let good = answer(200, r#"{"access_token": "t", "expires_on": "60"}"#);
-        let expected = Token {
+        let expected = AzureToken {
             text: "t".to_owned(),
             until: SystemTime::UNIX_EPOCH + Duration::from_secs(60),
         };
-        assert_eq!(token("a", &good), Ok(expected));
+        assert_eq!(token("a", &good).unwrap(), expected);
         let good = answer(200, r#"{"access_token": "t", "expires_in": 3599}"#);
         let left = token("a", &good)
             .unwrap()
@@ -430,7 +466,7 @@ mod tests {
             401,
             r#"{"error_description": "AADSTS7000215: wrong\r\nTrace"}"#,
         );
-        let why = token("a", &bad).unwrap_err();
+        let why = token("a", &bad).unwrap_err().to_string();
         assert_eq!(why, "a returned 401 Unauthorized: AADSTS7000215: wrong");
     }
 }

@@ -79,7 +79,7 @@ pub fn attribute_key(attribute: &str) -> String {
 
 /// A handler, as a value in the configuration language.
 #[derive(Clone)]
-pub struct Handler(Arc<Capabilities>);
+pub struct AuthHandler(Arc<Capabilities>);
 
 struct Capabilities {
     component: Arc<str>,
@@ -90,7 +90,7 @@ struct Capabilities {
     storage: Option<Option<PathBuf>>,
 }
 
-impl Handler {
+impl AuthHandler {
     /// Creates the handler of an authentication component, which supports exporters, receivers or
     /// both.
     pub fn auth(
@@ -121,7 +121,7 @@ impl Handler {
     ///
     /// # Errors
     /// If the component does not support client authentication.
-    pub fn client(&self) -> Result<Arc<dyn ClientAuth>, String> {
+    pub fn client(&self) -> Result<Arc<dyn ClientAuth>, HandlerError> {
         self.0
             .client
             .clone()
@@ -132,7 +132,7 @@ impl Handler {
     ///
     /// # Errors
     /// If the component does not support server authentication.
-    pub fn server(&self) -> Result<Arc<dyn ServerAuth>, String> {
+    pub fn server(&self) -> Result<Arc<dyn ServerAuth>, HandlerError> {
         self.0
             .server
             .clone()
@@ -143,30 +143,41 @@ impl Handler {
     ///
     /// # Errors
     /// If this is not a storage handler.
-    pub fn storage(&self) -> Result<Option<&Path>, String> {
+    pub fn storage(&self) -> Result<Option<&Path>, HandlerError> {
         let storage = self.0.storage.as_ref();
         let folder = storage.ok_or_else(|| self.lacks("storage"))?;
         Ok(folder.as_deref())
     }
 
-    fn lacks(&self, what: &str) -> String {
-        format!("{} does not support {what}", self.0.component)
+    fn lacks(&self, capability: &'static str) -> HandlerError {
+        HandlerError {
+            component: self.0.component.to_string(),
+            capability,
+        }
     }
 }
 
-impl fmt::Debug for Handler {
+/// A handler was passed to an argument that needs another kind of handler.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{component} does not support {capability}")]
+pub struct HandlerError {
+    component: String,
+    capability: &'static str,
+}
+
+impl fmt::Debug for AuthHandler {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Handler({})", self.0.component)
+        write!(formatter, "AuthHandler({})", self.0.component)
     }
 }
 
-impl PartialEq for Handler {
+impl PartialEq for AuthHandler {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
-impl CapsuleValue for Handler {
+impl CapsuleValue for AuthHandler {
     fn type_name(&self) -> &'static str {
         "otelcol.Handler"
     }
@@ -180,13 +191,13 @@ impl CapsuleValue for Handler {
     }
 }
 
-impl ToValue for Handler {
+impl ToValue for AuthHandler {
     fn to_value(&self) -> Value {
         Value::Capsule(Capsule::new(Arc::new(self.clone())))
     }
 }
 
-impl FromValue for Handler {
+impl FromValue for AuthHandler {
     fn from_value(value: &Value) -> Result<Self, ValueError> {
         syntax::value::from_capsule::<Self>(value, "otelcol.Handler").cloned()
     }
@@ -201,5 +212,5 @@ impl FromValue for Handler {
 pub struct HandlerExports {
     /// The handler to pass to other components.
     #[attr]
-    pub handler: Handler,
+    pub handler: AuthHandler,
 }

@@ -4,6 +4,16 @@ use std::fmt::Write;
 
 use engine::batch::Labels;
 
+/// A string that is not a valid label set.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid labels {text:?} at byte {offset}: {reason}")]
+pub struct LabelsError {
+    /// The start of the string.
+    text: String,
+    offset: usize,
+    reason: String,
+}
+
 /// Prefix of internal labels, which are not sent to Loki.
 pub const INTERNAL: &str = "__";
 
@@ -84,11 +94,12 @@ pub fn quote(out: &mut String, text: &str) {
 ///
 /// # Errors
 /// Fails with the reason and byte offset of a syntax error.
-pub fn read(text: &str) -> Result<Labels, String> {
-    let mut reader = Reader { text, at: 0 };
-    reader.labels().map_err(|reason| {
-        let shown: String = text.chars().take(SHOWN_MAX).collect();
-        format!("invalid labels {shown:?} at byte {}: {reason}", reader.at)
+pub fn read(text: &str) -> Result<Labels, LabelsError> {
+    let mut reader = LabelTokenizer { text, at: 0 };
+    reader.labels().map_err(|reason| LabelsError {
+        text: text.chars().take(SHOWN_MAX).collect(),
+        offset: reader.at,
+        reason,
     })
 }
 
@@ -96,12 +107,12 @@ pub fn read(text: &str) -> Result<Labels, String> {
 const SHOWN_MAX: usize = 200;
 
 /// A tokenizer for LogQL labels and selectors.
-pub struct Reader<'t> {
+pub struct LabelTokenizer<'t> {
     text: &'t str,
     at: usize,
 }
 
-impl<'t> Reader<'t> {
+impl<'t> LabelTokenizer<'t> {
     /// Starts at the beginning of `text`.
     pub fn new(text: &'t str) -> Self {
         Self { text, at: 0 }
@@ -121,7 +132,7 @@ impl<'t> Reader<'t> {
             }
         }
         self.expect("{")?;
-        while !self.take("}") {
+        while !self.consume("}") {
             let name = match self.quoted()? {
                 Some(name) => name,
                 None => self.name().ok_or("expected a label name or }")?.to_owned(),
@@ -135,7 +146,7 @@ impl<'t> Reader<'t> {
             if !value.is_empty() {
                 labels.set(name, value);
             }
-            if !self.take(",") {
+            if !self.consume(",") {
                 self.expect("}")?;
                 break;
             }
@@ -161,7 +172,7 @@ impl<'t> Reader<'t> {
     }
 
     /// Consumes the token if it is next.
-    pub fn take(&mut self, sign: &str) -> bool {
+    pub fn consume(&mut self, sign: &str) -> bool {
         let is_next = self.rest().starts_with(sign);
         if is_next {
             self.at += sign.len();
@@ -174,7 +185,7 @@ impl<'t> Reader<'t> {
     /// # Errors
     /// Fails if something else is next.
     pub fn expect(&mut self, sign: &str) -> Result<(), String> {
-        if self.take(sign) {
+        if self.consume(sign) {
             Ok(())
         } else {
             Err(format!("expected {sign}"))
@@ -337,7 +348,7 @@ mod tests {
             (r#"{1="b"}"#, "label name"),
             ("{a=1}", "quoted value"),
         ] {
-            let error = read(text).unwrap_err();
+            let error = read(text).unwrap_err().to_string();
             assert!(error.contains(reason), "{text}: {error}");
         }
     }

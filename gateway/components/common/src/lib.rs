@@ -1,40 +1,37 @@
-//! Code shared by the component families, and the discovery and local components.
+//! Code shared by the component families. This crate defines no components.
 
+mod argument_error;
 pub mod azure;
 pub mod blocks;
 pub mod bucket;
 pub mod charset;
 pub mod clock;
-pub mod discovery;
 pub mod docker;
 pub mod duration;
 pub mod enrich;
-pub mod entrance;
-pub mod failures;
 pub mod files;
 pub mod go_json;
 pub mod go_text;
 pub mod google;
 pub mod handler;
 pub mod hmac;
-pub mod http;
 pub mod identity;
 pub mod kafka;
 pub mod kubernetes;
 pub mod labels;
-pub mod local;
 pub mod logfmt;
 pub mod meters;
-pub mod outlet;
 pub mod positions;
+pub mod push_ingest;
+pub mod rate_limited_log;
 pub mod receivers;
 pub mod relabeller;
 pub mod ruler;
 pub mod scrape;
-pub mod senders;
 pub mod sharding;
 pub mod sigv4;
-pub mod table;
+pub mod socket_listener;
+pub mod source_output;
 pub mod template;
 pub mod tenant;
 pub mod testing;
@@ -43,6 +40,4 @@ pub mod tls;
 pub mod uuid;
 pub mod watch;
 
-/// A validation error: the name of the invalid argument, and a message that reads on from that
-/// name, as in `("poll_timeout", "must be greater than 0")`.
-pub type ArgumentError = (&'static str, String);
+pub use argument_error::{ArgumentError, ArgumentWarning};

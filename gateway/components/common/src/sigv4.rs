@@ -15,11 +15,11 @@ use engine::boxed;
 use http::{HeaderMap, Uri};
 use syntax::Secret;
 
-use keys::{CredentialFetcher, Keys};
+use keys::{AwsCredentials, CredentialFetcher};
 
 use crate::ArgumentError;
-pub use signature::Scope;
-use source::Source;
+pub use signature::CredentialScope;
+use source::CredentialSource;
 
 /// Credentials are refreshed this long before they expire, or halfway through a shorter lifetime.
 const MARGIN: Duration = Duration::from_secs(300);
@@ -31,28 +31,28 @@ const MARGIN: Duration = Duration::from_secs(300);
 pub struct Sigv4 {
     /// AWS access key ID.
     #[attr(default)]
-    pub(crate) access_key: String,
+    pub access_key: String,
     /// External ID to send when assuming `role_arn`.
     #[attr(default)]
-    pub(crate) external_id: String,
+    pub external_id: String,
     /// Profile in the shared AWS configuration files. Defaults to `AWS_PROFILE`.
     #[attr(default)]
-    pub(crate) profile: String,
+    pub profile: String,
     /// AWS region. Defaults to `AWS_REGION`, `AWS_DEFAULT_REGION` or the profile's region.
     #[attr(default)]
-    pub(crate) region: String,
+    pub region: String,
     /// ARN of a role to assume.
     #[attr(default)]
-    pub(crate) role_arn: String,
+    pub role_arn: String,
     /// AWS secret access key.
     #[attr]
-    pub(crate) secret_key: Option<Secret>,
+    pub secret_key: Option<Secret>,
     /// The AWS service name to sign requests for.
     #[attr(default = "aps")]
-    pub(crate) service_name: String,
+    pub service_name: String,
     /// Whether to use a FIPS 140 STS endpoint to assume roles.
     #[attr(default = false)]
-    pub(crate) use_fips_sts_endpoint: bool,
+    pub use_fips_sts_endpoint: bool,
 }
 
 impl Sigv4 {
@@ -75,9 +75,9 @@ impl Sigv4 {
         if self.access_key.is_empty() == self.own_secret().is_none() {
             Ok(())
         } else {
-            Err((
+            Err(ArgumentError::new(
                 "access_key",
-                "and secret_key must be set together".to_owned(),
+                "and secret_key must be set together",
             ))
         }
     }
@@ -106,23 +106,23 @@ pub fn endpoint(
 }
 
 /// Signs requests and caches credentials.
-pub struct Signer {
-    source: Source,
-    scope: Scope,
+pub struct Sigv4Signer {
+    source: CredentialSource,
+    scope: CredentialScope,
     fetcher: CredentialFetcher,
     /// Cached credentials and their refresh time.
-    kept: Mutex<Option<(Keys, Option<SystemTime>)>>,
+    kept: Mutex<Option<(AwsCredentials, Option<SystemTime>)>>,
     /// Lets one request at a time fetch credentials while the others wait for the result.
     fetch_lock: tokio::sync::Mutex<()>,
 }
 
-impl std::fmt::Debug for Signer {
+impl std::fmt::Debug for Sigv4Signer {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "Signer({:?})", self.source)
+        write!(formatter, "Sigv4Signer({:?})", self.source)
     }
 }
 
-impl Signer {
+impl Sigv4Signer {
     /// Creates a signer from the block and the environment.
     ///
     /// # Errors
@@ -215,7 +215,7 @@ impl Signer {
         Ok(Self {
             source,
             fetcher: CredentialFetcher::new(&region, block.use_fips_sts_endpoint, &variable),
-            scope: Scope {
+            scope: CredentialScope {
                 region,
                 service: block.service_name.clone(),
             },
@@ -240,7 +240,7 @@ impl Signer {
     #[boxed]
     pub async fn sign_for(
         &self,
-        scope: &Scope,
+        scope: &CredentialScope,
         url: &Uri,
         body: &[u8],
         now: SystemTime,
@@ -250,7 +250,7 @@ impl Signer {
         scope.sign(&keys, ("POST", url, body), now)
     }
 
-    async fn keys(&self, now: SystemTime) -> Result<Keys, String> {
+    async fn keys(&self, now: SystemTime) -> Result<AwsCredentials, String> {
         if let Some(keys) = self.kept(now) {
             return Ok(keys);
         }
@@ -267,7 +267,7 @@ impl Signer {
         Ok(keys)
     }
 
-    fn kept(&self, now: SystemTime) -> Option<Keys> {
+    fn kept(&self, now: SystemTime) -> Option<AwsCredentials> {
         let kept = self.lock();
         let (keys, renewal) = kept.as_ref()?;
         renewal
@@ -275,7 +275,7 @@ impl Signer {
             .then(|| keys.clone())
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<(Keys, Option<SystemTime>)>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Option<(AwsCredentials, Option<SystemTime>)>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use engine::net::{
     client_certificates::ClientCertificates,
     server::Versions,
-    tls::{Pem, ServerTls, Settings, left_out},
+    tls::{PemSource, ServerTls, TlsError, TlsSettings, left_out},
 };
 use syntax::Secret;
 
@@ -66,13 +66,13 @@ pub struct ServerTlsBlock {
     /// Loads the private key from a Trusted Platform Module (TPM). Not supported: `enabled` must be
     /// false.
     #[block]
-    pub tpm: Option<Tpm>,
+    pub tpm: Option<TpmBlock>,
 }
 
 /// Trusted Platform Module (TPM) settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Tpm {
+pub struct TpmBlock {
     /// Authorization value of the key.
     #[attr]
     pub auth: Option<Secret>,
@@ -87,12 +87,12 @@ pub struct Tpm {
     pub path: Option<String>,
 }
 
-impl Tpm {
+impl TpmBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.enabled {
             let reason = "must be false: keys in a trusted platform module are not supported; set \
                  key_file or key_pem in the tls block";
-            return Err(("enabled", reason.to_owned()));
+            return Err(ArgumentError::new("enabled", reason));
         }
         Ok(())
     }
@@ -103,7 +103,7 @@ impl ServerTlsBlock {
     ///
     /// # Errors
     /// Fails with a message that names the invalid argument or file.
-    pub fn server(&self, versions: Versions) -> Result<ServerTls, String> {
+    pub fn server(&self, versions: Versions) -> Result<ServerTls, TlsError> {
         self.server_with_alpn(versions.alpn())
     }
 
@@ -114,9 +114,9 @@ impl ServerTlsBlock {
     pub fn server_with_alpn(
         &self,
         protocols: &'static [&'static str],
-    ) -> Result<ServerTls, String> {
+    ) -> Result<ServerTls, TlsError> {
         let key_pem = self.key_pem.as_ref().map(Secret::expose);
-        let settings = Settings {
+        let settings = TlsSettings {
             ca: pem(pair(&self.ca_file, self.ca_pem.as_deref())),
             system_ca: self.include_system_ca_certs_pool,
             certificate: pem(pair(&self.cert_file, self.cert_pem.as_deref())),
@@ -170,7 +170,7 @@ pub fn check(pairs: [(&'static str, Pair<'_>); 3]) -> Result<(), ArgumentError> 
     for (name, (file, text)) in pairs {
         if !file.is_empty() && !text.is_empty() {
             let file = name.replace("_pem", "_file");
-            return Err((
+            return Err(ArgumentError::new(
                 name,
                 format!("and {file} are mutually exclusive; set only one"),
             ));
@@ -180,10 +180,10 @@ pub fn check(pairs: [(&'static str, Pair<'_>); 3]) -> Result<(), ArgumentError> 
 }
 
 /// Returns the source of a certificate or key, if one is set.
-pub fn pem((file, text): Pair<'_>) -> Option<Pem> {
+pub fn pem((file, text): Pair<'_>) -> Option<PemSource> {
     match (file, text) {
         ("", "") => None,
-        ("", text) => Some(Pem::Text(text.to_owned())),
-        (file, _) => Some(Pem::File(PathBuf::from(file))),
+        ("", text) => Some(PemSource::Text(text.to_owned())),
+        (file, _) => Some(PemSource::File(PathBuf::from(file))),
     }
 }

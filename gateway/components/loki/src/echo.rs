@@ -9,7 +9,7 @@ use std::sync::Arc;
 use common::receivers::loki::{metadata, time};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     ledger::Outcome,
     telemetry::SHOWN,
 };
@@ -30,7 +30,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(_: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(_: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self { ctx })
     }
 
@@ -46,7 +46,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    fn show(&self, batch: &Batch) -> Result<Staged, Refusal> {
+    fn print(&self, batch: &Batch) -> Result<Staged, Refusal> {
         let loki = batch.payload.loki()?;
         for stream in loki.streams() {
             for entry in &stream.entries {
@@ -77,6 +77,6 @@ impl Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move { self.show(&batch) })
+        Box::pin(async move { self.print(&batch) })
     }
 }

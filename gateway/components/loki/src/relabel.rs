@@ -26,8 +26,8 @@ use common::{
 };
 use engine::{
     batch::{Batch, Consumer, Effects, Loki, Payload, Refusal, Stream},
-    graph::{ComponentContext, Port, Processing, Processor},
-    relabel::Rules,
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    relabel::RelabelRules,
 };
 use prometheus_client::metrics::counter::Counter;
 
@@ -53,20 +53,20 @@ pub struct Exports {
     receiver: LogsReceiver,
     /// The relabeling rules, for use in other components.
     #[attr]
-    rules: Rules,
+    rules: RelabelRules,
 }
 
 /// The `loki.relabel` component.
-pub type Component = Processing<Relabel>;
+pub type Component = ProcessorComponent<LogRelabeler>;
 
 /// The relabeling rules and their metrics.
-pub struct Relabel {
+pub struct LogRelabeler {
     relabeller: Relabeller,
     processed: Counter,
     written: Counter,
 }
 
-impl Processor for Relabel {
+impl Processor for LogRelabeler {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -76,7 +76,7 @@ impl Processor for Relabel {
         Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let metric = |name, help| counter(ctx, name, help);
         let cache = [
             metric("loki_relabel_cache_hits", "Total number of cache hits"),
@@ -117,7 +117,7 @@ impl Processor for Relabel {
     }
 }
 
-impl Relabel {
+impl LogRelabeler {
     fn apply(&self, loki: &Loki) -> Loki {
         let mut relabelling = self.relabeller.begin();
         let streams = loki.streams().iter().filter_map(|stream| {

@@ -4,10 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use common::{
     ArgumentError,
-    kafka::{Access, with_password},
-    sigv4::Signer,
+    kafka::{KafkaConnectionConfig, with_password},
+    sigv4::Sigv4Signer,
 };
-use kafka::sasl::{Sasl, Tokens};
+use engine::graph::ComponentError;
+use kafka::sasl::{SaslMechanism, TokenProvider};
 use syntax::Secret;
 
 use super::exporter::blocks::ClientTlsBlock;
@@ -15,13 +16,13 @@ use super::exporter::blocks::ClientTlsBlock;
 /// Authentication with the brokers.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Authentication {
+pub struct AuthenticationBlock {
     /// Kerberos authentication. Not supported.
     #[block]
-    pub kerberos: Option<Kerberos>,
+    pub kerberos: Option<KerberosBlock>,
     /// Username and password authentication. Equivalent to `sasl` with the `PLAIN` mechanism.
     #[block]
-    pub plaintext: Option<Plaintext>,
+    pub plaintext: Option<PlaintextBlock>,
     /// SASL authentication.
     #[block]
     pub sasl: Option<SaslBlock>,
@@ -32,7 +33,7 @@ pub struct Authentication {
 
 /// A username and password.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Plaintext {
+pub struct PlaintextBlock {
     /// The password.
     #[attr]
     password: Secret,
@@ -43,7 +44,7 @@ pub struct Plaintext {
 
 /// Kerberos authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Kerberos {
+pub struct KerberosBlock {
     /// Path of the Kerberos configuration file.
     #[attr(file, default)]
     config_file: String,
@@ -104,7 +105,7 @@ pub struct AwsMsk {
 
 /// How cluster metadata is fetched.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Metadata {
+pub struct MetadataBlock {
     /// Whether to fetch metadata for all topics.
     #[attr(
         default = true,
@@ -136,27 +137,27 @@ pub struct MetadataRetry {
     pub max_retries: i64,
 }
 
-impl Authentication {
+impl AuthenticationBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.kerberos.is_some() {
             let why = "is not supported; use sasl with \"SCRAM-SHA-512\", or client certificates";
-            return Err(("kerberos", why.to_owned()));
+            return Err(ArgumentError::new("kerberos", why));
         }
         if self.plaintext.is_some() && self.sasl.is_some() {
-            return Err((
+            return Err(ArgumentError::new(
                 "plaintext",
-                "and sasl are mutually exclusive; set only one".into(),
+                "and sasl are mutually exclusive; set only one",
             ));
         }
         match &self.sasl {
-            Some(sasl) => sasl.check().map_err(|why| ("sasl", why)),
+            Some(sasl) => sasl.check().map_err(|why| ArgumentError::new("sasl", why)),
             None => Ok(()),
         }
     }
 
-    fn sasl(&self) -> Result<Option<Sasl>, String> {
-        if let Some(Plaintext { username, password }) = &self.plaintext {
-            return with_password("PLAIN", username, password.expose()).map(Some);
+    fn sasl(&self) -> Result<Option<SaslMechanism>, ComponentError> {
+        if let Some(PlaintextBlock { username, password }) = &self.plaintext {
+            return Ok(with_password("PLAIN", username, password.expose()).map(Some)?);
         }
         self.sasl.as_ref().map(SaslBlock::sasl).transpose()
     }
@@ -176,19 +177,23 @@ impl SaslBlock {
         }
     }
 
-    fn sasl(&self) -> Result<Sasl, String> {
+    fn sasl(&self) -> Result<SaslMechanism, ComponentError> {
         let Some(AwsMsk { region }) = self.aws_msk.as_ref().filter(|_| self.mechanism == AWS)
         else {
-            return with_password(&self.mechanism, &self.username, self.password.expose());
+            return Ok(with_password(
+                &self.mechanism,
+                &self.username,
+                self.password.expose(),
+            )?);
         };
-        let signer = Arc::new(Signer::of(region, "kafka-cluster", None)?);
+        let signer = Arc::new(Sigv4Signer::of(region, "kafka-cluster", None)?);
         let url = format!("https://kafka.{region}.amazonaws.com/?Action=kafka-cluster%3AConnect");
         let url: http::Uri = url
             .parse()
             .map_err(|_| format!("{region:?} is not a valid AWS region"))?;
-        Ok(Sasl::Token(Tokens::new(move |_| {
+        Ok(SaslMechanism::Token(TokenProvider::new(move |_| {
             let (signer, url) = (signer.clone(), url.clone());
-            Box::pin(async move { signer.token(&url).await })
+            Box::pin(async move { Ok(signer.token(&url).await?) })
         })))
     }
 }
@@ -200,17 +205,17 @@ impl SaslBlock {
 pub(super) fn access(
     brokers: &[String],
     client_id: &str,
-    authentication: &Authentication,
+    authentication: &AuthenticationBlock,
     tls: Option<&ClientTlsBlock>,
     idle_timeout: Duration,
-) -> Result<Access, String> {
+) -> Result<KafkaConnectionConfig, ComponentError> {
     let tls = tls.or(authentication.tls.as_ref());
     let tls = tls.filter(|tls| !tls.insecure);
-    let tls = tls.map(|tls| Ok::<_, String>((tls.client(&[])?, tls.server_name())));
-    Ok(Access {
+    let tls = tls.map(|tls| Ok::<_, ComponentError>((tls.client(&[])?, tls.server_name())));
+    Ok(KafkaConnectionConfig {
         tls: tls.transpose()?,
         sasl: authentication.sasl()?,
         idle_timeout,
-        ..Access::new(brokers, client_id)
+        ..KafkaConnectionConfig::new(brokers, client_id)
     })
 }

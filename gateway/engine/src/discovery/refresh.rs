@@ -7,18 +7,18 @@ use super::Target;
 
 /// The most recently discovered targets.
 #[derive(Debug, Default)]
-pub struct Refresh {
+pub struct DiscoveredTargets {
     targets: Mutex<Vec<Target>>,
 }
 
-impl Refresh {
+impl DiscoveredTargets {
     /// The targets to export.
     pub fn targets(&self) -> Vec<Target> {
         self.lock().clone()
     }
 
     /// Stores newly discovered targets, in any order, and returns whether they have changed.
-    pub fn take(&self, mut targets: Vec<Target>) -> bool {
+    pub fn update(&self, mut targets: Vec<Target>) -> bool {
         targets.sort();
         targets.dedup();
         let mut last = self.lock();
@@ -42,11 +42,11 @@ mod tests {
     #[test]
     fn order_and_duplicates_are_not_a_change() {
         let target = |address: &str| Target::new([("__address__", address)]);
-        let refresh = Refresh::default();
-        assert!(!refresh.take(Vec::new()));
-        assert!(refresh.take(vec![target("b"), target("a")]));
-        assert!(!refresh.take(vec![target("a"), target("b"), target("a")]));
+        let refresh = DiscoveredTargets::default();
+        assert!(!refresh.update(Vec::new()));
+        assert!(refresh.update(vec![target("b"), target("a")]));
+        assert!(!refresh.update(vec![target("a"), target("b"), target("a")]));
         assert_eq!(refresh.targets(), [target("a"), target("b")]);
-        assert!(refresh.take(Vec::new()));
+        assert!(refresh.update(Vec::new()));
     }
 }

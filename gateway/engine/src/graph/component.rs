@@ -5,7 +5,7 @@ use std::{future::Future, sync::Arc};
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
 
-use super::{Health, HealthReport, HealthState, Port, export::Publisher};
+use super::{ComponentError, Health, HealthReport, HealthState, Port, export::ExportPublisher};
 use crate::{batch::Consumer, services::Services};
 
 /// A type of component.
@@ -26,7 +26,7 @@ pub trait Component: Sized + Send + Sync + 'static {
     /// # Errors
     ///
     /// If the arguments are invalid. The message should say how to fix them.
-    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, String>;
+    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError>;
 
     /// The current exports.
     fn exports(&self) -> Self::Exports;
@@ -55,7 +55,7 @@ pub trait Component: Sized + Send + Sync + 'static {
     fn run(
         self: Arc<Self>,
         stop: CancellationToken,
-    ) -> impl Future<Output = Result<(), String>> + Send {
+    ) -> impl Future<Output = Result<(), ComponentError>> + Send {
         async move {
             stop.cancelled().await;
             Ok(())
@@ -75,13 +75,13 @@ pub struct TargetsDown {
 }
 
 /// A component that must fetch its exports before its dependents can be built.
-pub trait Fetch: Component {
+pub trait FetchExports: Component {
     /// Performs the initial fetch.
     ///
     /// # Errors
     ///
     /// If it fails, in which case the configuration is not loaded.
-    fn fetch(&self) -> impl Future<Output = Result<(), String>> + Send;
+    fn fetch(&self) -> impl Future<Output = Result<(), ComponentError>> + Send;
 }
 
 /// A component's ID, its ports, and the process-wide services.
@@ -90,7 +90,7 @@ pub struct ComponentContext {
     pub(super) id: Arc<str>,
     pub(super) services: Services,
     pub(super) port: Arc<Port>,
-    pub(super) publisher: Publisher,
+    pub(super) publisher: ExportPublisher,
     pub(super) health: HealthReport,
 }
 
@@ -99,7 +99,7 @@ impl ComponentContext {
     pub fn alone(id: &str, services: Services) -> Self {
         let id: Arc<str> = id.into();
         let port = Arc::new(Port::new(id.clone(), &services));
-        let (publisher, _) = Publisher::new(Arc::default());
+        let (publisher, _) = ExportPublisher::new(Arc::default());
         Self {
             id,
             services,

@@ -12,16 +12,16 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Component, ComponentContext, Health,
-    definition::Instance,
+    Component, ComponentContext, ComponentError, Health,
+    definition::ComponentInstance,
     supervise::{PAUSE_MAX, PAUSE_MIN},
 };
 use crate::{batch::Consumer, boxed};
 
 /// A placeholder for a component without exports that cannot be built yet.
-pub(super) struct DeferredComponent<C: Component>(Arc<Waiting<C>>);
+pub(super) struct DeferredComponent<C: Component>(Arc<PendingBuild<C>>);
 
-struct Waiting<C: Component> {
+struct PendingBuild<C: Component> {
     arguments: C::Arguments,
     ctx: ComponentContext,
     made: OnceLock<Arc<C>>,
@@ -29,7 +29,7 @@ struct Waiting<C: Component> {
 
 impl<C: Component> DeferredComponent<C> {
     pub(super) fn new(arguments: C::Arguments, ctx: ComponentContext) -> Self {
-        Self(Arc::new(Waiting {
+        Self(Arc::new(PendingBuild {
             arguments,
             ctx,
             made: OnceLock::new(),
@@ -37,7 +37,7 @@ impl<C: Component> DeferredComponent<C> {
     }
 }
 
-impl<C: Component> Waiting<C> {
+impl<C: Component> PendingBuild<C> {
     /// Waits until the component can be built. Returns `None` if it is stopped first.
     async fn component(&self, stop: &CancellationToken) -> Option<Arc<C>> {
         if self.made.get().is_none() {
@@ -46,7 +46,7 @@ impl<C: Component> Waiting<C> {
         self.made.get().cloned()
     }
 
-    fn make(&self) -> Result<(), String> {
+    fn make(&self) -> Result<(), ComponentError> {
         let component = C::build(self.arguments.clone(), self.ctx.clone())?;
         self.made.get_or_init(|| Arc::new(component));
         Ok(())
@@ -58,10 +58,11 @@ impl<C: Component> Waiting<C> {
 async fn retry_build(
     ctx: &ComponentContext,
     stop: &CancellationToken,
-    make: &(dyn Fn() -> Result<(), String> + Send + Sync),
+    make: &(dyn Fn() -> Result<(), ComponentError> + Send + Sync),
 ) -> Option<()> {
     let (mut pause, mut told) = (PAUSE_MIN, String::new());
-    while let Err(reason) = make() {
+    while let Err(error) = make() {
+        let reason = error.to_string();
         if reason != told {
             tracing::error!(component = %ctx.id(), "cannot start yet: {reason}");
             ctx.report(Health::unhealthy(reason.clone()));
@@ -74,7 +75,7 @@ async fn retry_build(
     Some(())
 }
 
-impl<C: Component> Instance for DeferredComponent<C> {
+impl<C: Component> ComponentInstance for DeferredComponent<C> {
     fn exports(&self) -> Value {
         Value::Object(Object::default())
     }
@@ -95,7 +96,7 @@ impl<C: Component> Instance for DeferredComponent<C> {
     fn run(
         &self,
         stop: CancellationToken,
-    ) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
+    ) -> Pin<Box<dyn Future<Output = Result<(), ComponentError>> + Send>> {
         let waiting = self.0.clone();
         Box::pin(async move {
             match waiting.component(&stop).await {

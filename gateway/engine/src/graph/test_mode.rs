@@ -4,11 +4,11 @@ use std::{collections::HashMap, sync::Arc};
 
 use syntax::{Object, Value, stdlib::Library};
 
-use super::{Module, Port};
+use super::{ModuleContent, Port};
 
 /// A component's behaviour in test mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum TestRole {
     /// It runs normally, because it depends only on its input.
     Runs,
     /// It handles calls but runs no task. An exporter's data therefore stays in the WAL.
@@ -21,14 +21,14 @@ pub enum Part {
 #[derive(Clone, Debug)]
 pub struct TestMode {
     /// The behaviour of each component type.
-    pub part: fn(&str) -> Part,
+    pub part: fn(&str) -> TestRole,
     /// Wraps a port in the capsule type with this name. Returns `None` if that is not a receiver
     /// type.
     pub handle: fn(&str, &Arc<Port>) -> Option<Value>,
     /// Exports that replace discovered or fetched ones, by component ID.
     pub exports: HashMap<String, Object>,
     /// Modules that replace fetched ones, by import ID.
-    pub modules: HashMap<String, Module>,
+    pub modules: HashMap<String, ModuleContent>,
     /// The functions available to expressions.
     pub library: Library,
 }

@@ -3,20 +3,20 @@
 //! It never follows redirects, so data and credentials only go to the configured endpoint.
 //! Responses are limited in size and time.
 
-use std::{error::Error, fmt, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use tokio::time::timeout;
 
-pub use super::pool::Body;
 use super::{
-    cookies::Jar,
-    dial::{self, Dialer, sentence},
-    pool::Pool,
-    url::{Account, without_account},
+    cookies::CookieJar,
+    dial::{self, Dialer},
+    pool::ConnectionPool,
+    url::{UrlCredentials, without_account},
 };
+pub use super::{no_response::NoResponseError, pool::PooledBody};
 use crate::boxed;
 
 /// The `User-Agent` of all requests.
@@ -49,14 +49,14 @@ pub struct Settings {
 /// A client for a small number of hosts. Cheap to clone.
 #[derive(Clone)]
 pub struct Client {
-    pool: Pool,
+    pool: ConnectionPool,
     dialer: Dialer,
-    jar: Option<Arc<Jar>>,
+    jar: Option<Arc<CookieJar>>,
 }
 
 /// A backend's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct BackendResponse {
     /// The status code.
     pub status: StatusCode,
     /// The headers.
@@ -65,25 +65,12 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-/// The error for a request without a response. The backend may or may not have processed the
-/// request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NoResponse(pub String);
-
-impl fmt::Display for NoResponse {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
-impl Error for NoResponse {}
-
 impl Client {
     /// Creates a client. Connections are opened on demand.
     pub fn new(mut settings: Settings) -> Self {
         let dialer = Dialer::new(std::mem::take(&mut settings.dial));
         Self {
-            pool: Pool::new(dialer.clone(), &settings),
+            pool: ConnectionPool::new(dialer.clone(), &settings),
             dialer,
             jar: settings.cookies.then(Arc::default),
         }
@@ -98,17 +85,14 @@ impl Client {
         &self,
         mut request: Request<Full<Bytes>>,
         limit: Duration,
-    ) -> Result<Answer, NoResponse> {
+    ) -> Result<BackendResponse, NoResponseError> {
         let uri = request.uri().clone();
         let headers = request.headers_mut();
         if let Some(cookies) = self.jar.as_ref().and_then(|jar| jar.header(&uri)) {
             headers.append(header::COOKIE, cookies);
         }
         let Ok(result) = timeout(limit, self.exchange(request)).await else {
-            let host = uri.authority().map_or("", |authority| authority.as_str());
-            return Err(NoResponse(format!(
-                "{host} did not answer within {limit:?}"
-            )));
+            return Err(NoResponseError::timeout(&uri, limit));
         };
         let answer = result?;
         if let Some(jar) = &self.jar {
@@ -127,11 +111,11 @@ impl Client {
     pub async fn open(
         &self,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<Body>, NoResponse> {
+    ) -> Result<Response<PooledBody>, NoResponseError> {
         // Credentials in the URL move to the header, so that they do not appear in error messages.
         let (uri, account) = without_account(request.uri());
         *request.uri_mut() = uri.clone();
-        let authorization = account.as_ref().map(Account::basic);
+        let authorization = account.as_ref().map(UrlCredentials::basic);
         if let Some(value) = authorization
             && !request.headers().contains_key(header::AUTHORIZATION)
         {
@@ -148,16 +132,16 @@ impl Client {
         Box::pin(self.pool.send(request)).await
     }
 
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Answer, NoResponse> {
+    async fn exchange(
+        &self,
+        request: Request<Full<Bytes>>,
+    ) -> Result<BackendResponse, NoResponseError> {
         let response = self.open(request).await?;
         let (head, body) = response.into_parts();
-        let body = read(body).await.map_err(|error| {
-            NoResponse(format!(
-                "failed to read the response body: {}",
-                sentence(error)
-            ))
-        })?;
-        Ok(Answer {
+        let body = read(body)
+            .await
+            .map_err(|error| NoResponseError::Body(Arc::new(error)))?;
+        Ok(BackendResponse {
             status: head.status,
             headers: head.headers,
             body,
@@ -166,7 +150,7 @@ impl Client {
 }
 
 /// Reads a body up to the limit.
-async fn read(mut body: Body) -> Result<Bytes, hyper::Error> {
+async fn read(mut body: PooledBody) -> Result<Bytes, hyper::Error> {
     let mut bytes = BytesMut::new();
     while bytes.len() < RESPONSE_BYTES_MAX
         && let Some(frame) = body.frame().await

@@ -11,9 +11,10 @@ use rustls::{
 };
 
 use super::{
-    pem::Pem,
-    signatures::Signatures,
-    trust::{Trusted, add, add_system},
+    pem::PemSource,
+    signatures::SignatureAlgorithms,
+    tls::TlsError,
+    trust::{TrustedRoots, add, add_system},
 };
 
 /// The client certificate policy of a server.
@@ -26,14 +27,14 @@ pub enum ClientCertificates {
         /// Whether clients without a certificate are refused.
         required: bool,
         /// The CAs that are advertised to help clients choose a certificate.
-        hints: Option<Pem>,
+        hints: Option<PemSource>,
     },
     /// A certificate is requested and verified.
     Checked {
         /// Whether clients without a certificate are refused.
         required: bool,
         /// The trusted CAs. The default is the system's.
-        authorities: Option<Pem>,
+        authorities: Option<PemSource>,
     },
 }
 
@@ -42,8 +43,8 @@ impl ClientCertificates {
     pub(super) fn verifier(
         &self,
         provider: &Arc<CryptoProvider>,
-    ) -> Result<Option<Arc<dyn ClientCertVerifier>>, String> {
-        let mut trusted = Trusted::empty();
+    ) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsError> {
+        let mut trusted = TrustedRoots::empty();
         match self {
             Self::Unasked => Ok(None),
             Self::Unchecked { required, hints } => {
@@ -51,7 +52,7 @@ impl ClientCertificates {
                     add(&mut trusted, hints)?;
                 }
                 Ok(Some(Arc::new(AnyClient {
-                    signatures: Signatures(provider.clone()),
+                    signatures: SignatureAlgorithms(provider.clone()),
                     required: *required,
                     hints: trusted.subjects(),
                 })))
@@ -65,10 +66,10 @@ impl ClientCertificates {
                     None => add_system(&mut trusted)?,
                 }
                 let verifier = trusted.of_clients(provider.clone(), *required);
-                let verifier = verifier.map_err(|error| {
-                    let origin = authorities.as_ref().map(Pem::origin);
+                let verifier = verifier.map_err(|source| {
+                    let origin = authorities.as_ref().map(PemSource::origin);
                     let origin = origin.unwrap_or_else(|| "the system's CAs".to_owned());
-                    format!("cannot verify client certificates with {origin}: {error}")
+                    TlsError::ClientVerifier { origin, source }
                 })?;
                 Ok(Some(verifier))
             }
@@ -76,7 +77,7 @@ impl ClientCertificates {
     }
 
     /// The configured CAs, whether they are trusted or only advertised.
-    pub(super) fn authorities(&self) -> Option<&Pem> {
+    pub(super) fn ca_certificates(&self) -> Option<&PemSource> {
         match self {
             Self::Unasked => None,
             Self::Unchecked { hints, .. } => hints.as_ref(),
@@ -88,7 +89,7 @@ impl ClientCertificates {
 /// Accepts any certificate, but still verifies that the client holds its private key.
 #[derive(Debug)]
 struct AnyClient {
-    signatures: Signatures,
+    signatures: SignatureAlgorithms,
     required: bool,
     hints: Vec<DistinguishedName>,
 }

@@ -9,7 +9,7 @@ use http::{
         ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS,
         ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS,
         ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD,
-        ORIGIN, VARY,
+        InvalidHeaderValue, ORIGIN, VARY,
     },
 };
 
@@ -28,22 +28,33 @@ const TRUE: HeaderValue = HeaderValue::from_static("true");
 
 /// A CORS policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cors {
-    origins: Vec<Pattern>,
+pub struct CorsPolicy {
+    origins: Vec<OriginPattern>,
     headers: Vec<String>,
     any_header: bool,
     exposed: Option<HeaderValue>,
     max_age: Option<HeaderValue>,
 }
 
+/// An invalid CORS policy.
+#[derive(Debug, thiserror::Error)]
+pub enum CorsError {
+    /// An allowed or exposed header has an invalid name.
+    #[error("{0:?} is not a valid header name")]
+    HeaderName(String),
+    /// The list of exposed headers is not a valid header value.
+    #[error(transparent)]
+    ExposedHeaders(#[from] InvalidHeaderValue),
+}
+
 /// An origin, in which one `*` matches any string.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Pattern {
+struct OriginPattern {
     head: String,
     tail: Option<String>,
 }
 
-impl Pattern {
+impl OriginPattern {
     fn new(text: &str) -> Self {
         let text = text.to_ascii_lowercase();
         match text.split_once('*') {
@@ -70,7 +81,7 @@ impl Pattern {
     }
 }
 
-impl Cors {
+impl CorsPolicy {
     /// Creates a policy for the given origins. Without origins, no cross-origin request is allowed.
     ///
     /// # Errors
@@ -80,10 +91,10 @@ impl Cors {
         headers: &[String],
         exposed: &[String],
         max_age_seconds: u64,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, CorsError> {
         for name in exposed.iter().chain(headers) {
             if name != "*" && HeaderName::from_bytes(name.as_bytes()).is_err() {
-                return Err(format!("{name:?} is not a valid header name"));
+                return Err(CorsError::HeaderName(name.clone()));
             }
         }
         // As in the Collector, a list replaces the default.
@@ -95,13 +106,16 @@ impl Cors {
         };
         let exposed = (!exposed.is_empty()).then(|| HeaderValue::try_from(exposed.join(", ")));
         Ok(Self {
-            origins: origins.iter().map(|origin| Pattern::new(origin)).collect(),
+            origins: origins
+                .iter()
+                .map(|origin| OriginPattern::new(origin))
+                .collect(),
             any_header: headers.iter().any(|name| name == "*"),
             headers: headers
                 .iter()
                 .map(|name| name.to_ascii_lowercase())
                 .collect(),
-            exposed: exposed.transpose().map_err(|error| error.to_string())?,
+            exposed: exposed.transpose()?,
             max_age: (max_age_seconds > 0).then(|| HeaderValue::from(max_age_seconds)),
         })
     }
@@ -193,14 +207,14 @@ impl Cors {
 mod tests {
     use super::*;
 
-    fn cors(origins: &[&str], headers: &[&str]) -> Cors {
+    fn cors(origins: &[&str], headers: &[&str]) -> CorsPolicy {
         let owned = |names: &[&str]| {
             names
                 .iter()
                 .map(|&name| name.to_owned())
                 .collect::<Vec<_>>()
         };
-        Cors::new(&owned(origins), &owned(headers), &owned(&["X-Trace"]), 600).unwrap()
+        CorsPolicy::new(&owned(origins), &owned(headers), &owned(&["X-Trace"]), 600).unwrap()
     }
 
     fn request(origin: &str, method: &str, headers: &str) -> HeaderMap {

@@ -18,18 +18,19 @@ const FAILURES_MAX: u32 = 2;
 
 /// The number of consecutive failures on a connection.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Failures(Arc<AtomicU32>);
+pub(super) struct FailureCounter(Arc<AtomicU32>);
 
 /// A request in flight on a multiplexed connection. Dropping it without a response counts as a
 /// failure.
-pub(super) struct Attempt(Option<Failures>);
+pub(super) struct Attempt(Option<FailureCounter>);
 
-impl Failures {
+impl FailureCounter {
     /// Records a response.
     pub(super) fn count(&self, is_failure: bool) {
-        match is_failure {
-            true => _ = self.0.fetch_add(1, Ordering::Relaxed),
-            false => self.0.store(0, Ordering::Relaxed),
+        if is_failure {
+            _ = self.0.fetch_add(1, Ordering::Relaxed)
+        } else {
+            self.0.store(0, Ordering::Relaxed)
         }
     }
 

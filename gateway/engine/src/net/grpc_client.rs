@@ -20,12 +20,12 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::{
-    client::{NoResponse, RESPONSE_BYTES_MAX, USER_AGENT},
+    client::{NoResponseError, RESPONSE_BYTES_MAX, USER_AGENT},
     dial::sentence,
     failures::is_grpc_server_specific,
     grpc,
-    parts::Parts,
-    peers::{self, Peers},
+    parts::BufferChain,
+    peers::{self, BackendAddresses},
 };
 use crate::{batch::Codec, boxed};
 
@@ -42,20 +42,20 @@ const READY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A gRPC backend. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Channel {
-    shared: Arc<Shared>,
+pub struct GrpcChannel {
+    shared: Arc<ChannelState>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    peers: Peers,
+struct ChannelState {
+    peers: BackendAddresses,
     base: Uri,
     wait_for_ready: bool,
 }
 
 /// One call.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct OutgoingCall {
     /// `/package.Service/Method`.
     pub path: PathAndQuery,
     /// How the message is compressed.
@@ -70,44 +70,44 @@ pub struct Call {
 
 /// Why a call failed.
 #[derive(Clone, Debug)]
-pub enum Fault {
+pub enum CallError {
     /// The backend returned an error status.
     Status(Box<Status>),
     /// The backend was unreachable or did not respond.
-    NoAnswer(NoResponse),
+    NoAnswer(NoResponseError),
 }
 
-impl From<Status> for Fault {
+impl From<Status> for CallError {
     fn from(status: Status) -> Self {
         Self::Status(Box::new(status))
     }
 }
 
-impl Fault {
-    fn no_answer(why: String) -> Self {
-        Self::NoAnswer(NoResponse(why))
-    }
-
-    fn lost(error: hyper::Error) -> Self {
-        let words = sentence(error);
-        // Parsed as a frame header, "HTTP/1.1 400" declares a length of four megabytes.
-        let advice = match words.contains("frame with invalid size") {
-            true => {
-                ": this port may serve HTTP/1.1 instead of gRPC; OTLP/gRPC usually uses port \
-                 4317"
-            }
-            false => "",
-        };
-        Self::no_answer(format!("{words}{advice}"))
+impl From<NoResponseError> for CallError {
+    fn from(error: NoResponseError) -> Self {
+        Self::NoAnswer(error)
     }
 }
 
-impl Channel {
+impl CallError {
+    fn lost(error: hyper::Error) -> Self {
+        // Parsed as a frame header, "HTTP/1.1 400" declares a length of four megabytes.
+        let advice = if sentence(&error).contains("frame with invalid size") {
+            ": this port may serve HTTP/1.1 instead of gRPC; OTLP/gRPC usually uses port 4317"
+        } else {
+            ""
+        };
+        let source = Arc::new(error);
+        Self::NoAnswer(NoResponseError::Connection { source, advice })
+    }
+}
+
+impl GrpcChannel {
     /// Creates a channel that connects on demand. `authority` overrides the `:authority` header.
     /// With `wait_for_ready`, a call waits for a connection until its timeout instead of failing
     /// after the first attempt.
     pub fn new(
-        settings: peers::Settings,
+        settings: peers::PeerSettings,
         authority: Option<Authority>,
         wait_for_ready: bool,
     ) -> Self {
@@ -115,9 +115,9 @@ impl Channel {
         parts.authority = authority.or(parts.authority);
         parts.path_and_query = Some(PathAndQuery::from_static("/"));
         let base = Uri::from_parts(parts).unwrap_or_else(|_| settings.destination.clone());
-        let peers = Peers::new(settings);
+        let peers = BackendAddresses::new(settings);
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(ChannelState {
                 peers,
                 base,
                 wait_for_ready,
@@ -130,24 +130,15 @@ impl Channel {
     /// # Errors
     /// The backend's status, or the reason why there is none.
     #[boxed]
-    pub async fn unary(&self, call: Call) -> Result<Bytes, Fault> {
+    pub async fn unary(&self, call: OutgoingCall) -> Result<Bytes, CallError> {
         let limit = call.timeout;
         timeout(limit, self.exchange(call))
             .await
-            .unwrap_or_else(|_| {
-                let host = self
-                    .shared
-                    .base
-                    .authority()
-                    .map_or("", |authority| authority.as_str());
-                Err(Fault::no_answer(format!(
-                    "{host} did not answer within {limit:?}"
-                )))
-            })
+            .unwrap_or_else(|_| Err(NoResponseError::timeout(&self.shared.base, limit).into()))
     }
 
-    async fn exchange(&self, call: Call) -> Result<Bytes, Fault> {
-        let mut request = self.request(call).map_err(Fault::no_answer)?;
+    async fn exchange(&self, call: OutgoingCall) -> Result<Bytes, CallError> {
+        let mut request = self.request(call)?;
         let mut hand_overs = 0;
         let (response, lease, attempt, _registered) = loop {
             let mut lease = self.lease().await?;
@@ -157,7 +148,7 @@ impl Channel {
                 Ok(response) => break (response, lease, attempt, registered),
                 Err(mut error) => match error.take_message() {
                     Some(unsent) if hand_overs < HAND_OVERS => request = unsent,
-                    _ => return Err(Fault::lost(error.into_error())),
+                    _ => return Err(CallError::lost(error.into_error())),
                 },
             }
             hand_overs += 1;
@@ -173,21 +164,21 @@ impl Channel {
         Ok(plain(message, encoding))
     }
 
-    async fn lease(&self) -> Result<peers::Lease, Fault> {
+    async fn lease(&self) -> Result<peers::CallLease, CallError> {
         loop {
             match self.shared.peers.lease().await {
                 Ok(lease) => return Ok(lease),
                 Err(_) if self.shared.wait_for_ready => sleep(READY_PAUSE).await,
-                Err(why) => return Err(Fault::no_answer(why)),
+                Err(error) => return Err(error.into()),
             }
         }
     }
 
-    fn request(&self, call: Call) -> Result<Request<Message>, String> {
-        let message = Message::new(call.codec, call.message)?;
+    fn request(&self, call: OutgoingCall) -> Result<Request<GrpcRequestBody>, NoResponseError> {
+        let message = GrpcRequestBody::new(call.codec, call.message)?;
         let mut parts = self.shared.base.clone().into_parts();
         parts.path_and_query = Some(call.path);
-        let uri = Uri::from_parts(parts).map_err(|error| error.to_string())?;
+        let uri = Uri::from_parts(parts).map_err(NoResponseError::invalid_request)?;
         let mut request = Request::new(message);
         *request.method_mut() = http::Method::POST;
         *request.version_mut() = Version::HTTP_2;
@@ -206,10 +197,8 @@ impl Channel {
             Some("identity") => {}
             Some(name) => _ = headers.insert(grpc::ENCODING, HeaderValue::from_static(name)),
             None => {
-                return Err(format!(
-                    "gRPC does not support the compression {}",
-                    call.codec
-                ));
+                let message = format!("gRPC does not support the compression {}", call.codec);
+                return Err(NoResponseError::invalid_request(message));
             }
         }
         Ok(request)
@@ -229,7 +218,7 @@ fn timeout_header(limit: Duration) -> HeaderValue {
 
 /// Decompresses a response message. The call has succeeded, so an unreadable message is treated as
 /// empty.
-fn plain(message: grpc::Message, encoding: Option<HeaderValue>) -> Bytes {
+fn plain(message: grpc::GrpcMessage, encoding: Option<HeaderValue>) -> Bytes {
     if !message.compressed {
         return message.bytes;
     }
@@ -246,22 +235,24 @@ fn plain(message: grpc::Message, encoding: Option<HeaderValue>) -> Bytes {
 
 /// A request body: the five-byte prefix and the message, as one frame.
 #[derive(Debug)]
-pub struct Message(Parts);
+pub struct GrpcRequestBody(BufferChain);
 
-impl Message {
-    fn new(codec: Codec, message: Vec<Bytes>) -> Result<Self, String> {
+impl GrpcRequestBody {
+    fn new(codec: Codec, message: Vec<Bytes>) -> Result<Self, NoResponseError> {
         let length = u32::try_from(message.iter().map(Bytes::len).sum::<usize>());
-        let length = length.map_err(|_| "a gRPC message cannot be longer than 4 GiB".to_owned())?;
+        let length = length.map_err(|_| {
+            NoResponseError::invalid_request("a gRPC message cannot be longer than 4 GiB")
+        })?;
         let flag = u8::from(codec != Codec::Identity);
-        let mut parts = Parts::default();
+        let mut parts = BufferChain::default();
         parts.push([flag].into_iter().chain(length.to_be_bytes()).collect());
         message.into_iter().for_each(|part| parts.push(part));
         Ok(Self(parts))
     }
 }
 
-impl Body for Message {
-    type Data = Parts;
+impl Body for GrpcRequestBody {
+    type Data = BufferChain;
     type Error = std::convert::Infallible;
 
     fn poll_frame(
@@ -319,15 +310,15 @@ mod tests {
 
     #[tokio::test]
     async fn unresponsive_connection_is_replaced() {
-        let settings = peers::Settings {
+        let settings = peers::PeerSettings {
             destination: listen().await,
             dial: dial::Settings::default(),
-            balancing: peers::Balancing::PickFirst,
+            balancing: peers::BalancingPolicy::PickFirst,
             pings: None,
             send_buffer_bytes: 1024,
         };
-        let channel = Channel::new(settings, None, false);
-        let call = Call {
+        let channel = GrpcChannel::new(settings, None, false);
+        let call = OutgoingCall {
             path: PathAndQuery::from_static("/a.B/C"),
             codec: Codec::Identity,
             message: Vec::new(),
@@ -336,7 +327,7 @@ mod tests {
         };
         // On a busy host the first call can time out before it has a connection.
         for _ in 0..10 {
-            if let Err(Fault::Status(status)) = channel.unary(call.clone()).await {
+            if let Err(CallError::Status(status)) = channel.unary(call.clone()).await {
                 assert_eq!(status.code(), tonic::Code::FailedPrecondition);
                 return;
             }

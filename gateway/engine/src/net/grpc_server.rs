@@ -22,36 +22,41 @@ use http_body::{Body, Frame};
 use hyper::rt::Executor;
 
 use super::{
-    activity::{Activity, InFlight},
-    body::Pace,
-    grpc::Reply,
-    keepalive::Keepalive,
+    activity::{ConnectionActivity, InFlight},
+    body::PacedBodyReader,
+    grpc::GrpcResponseBody,
+    keepalive::KeepalivePinger,
     large_frames::FRAME_MAX,
-    server::{CONNECTION_WINDOW, HEADER_LIST_SIZE, Limits, PENDING_RESETS, STREAM_WINDOW, Wire},
+    server::{
+        CONNECTION_WINDOW, ConnectionIo, HEADER_LIST_SIZE, Limits, PENDING_RESETS, STREAM_WINDOW,
+    },
     subtasks::RequestExecutor,
 };
 
 /// The methods of a server.
-pub trait Service: Send + Sync + 'static {
+pub trait GrpcMethodService: Send + Sync + 'static {
     /// Handles a call. The future is dropped if the client cancels.
-    fn answer(&self, call: &mut Call) -> impl Future<Output = Response<Reply>> + Send;
+    fn answer(
+        &self,
+        call: &mut IncomingCall,
+    ) -> impl Future<Output = Response<GrpcResponseBody>> + Send;
 }
 
 /// An incoming call.
 #[derive(Debug)]
-pub struct Call {
+pub struct IncomingCall {
     /// The method and metadata.
     pub head: Parts,
     /// The client's IP address, if it has one.
     pub client: Option<IpAddr>,
     body: CallBody,
-    connection: Arc<Activity>,
+    connection: Arc<ConnectionActivity>,
 }
 
-impl Call {
+impl IncomingCall {
     /// Returns the request body, which fails if it arrives too slowly.
-    pub fn body(&mut self) -> Pace<&mut CallBody> {
-        Pace::sharing(&mut self.body, self.connection.clone())
+    pub fn body(&mut self) -> PacedBodyReader<&mut CallBody> {
+        PacedBodyReader::sharing(&mut self.body, self.connection.clone())
     }
 }
 
@@ -79,16 +84,16 @@ impl Body for CallBody {
 pub(super) trait AnyService: Send + Sync {
     fn handle(
         self: Arc<Self>,
-        call: Call,
+        call: IncomingCall,
         respond: SendResponse<Bytes>,
         in_flight: InFlight,
     ) -> BoxFuture<'static, ()>;
 }
 
-impl<S: Service> AnyService for S {
+impl<S: GrpcMethodService> AnyService for S {
     fn handle(
         self: Arc<Self>,
-        mut call: Call,
+        mut call: IncomingCall,
         mut respond: SendResponse<Bytes>,
         in_flight: InFlight,
     ) -> BoxFuture<'static, ()> {
@@ -111,7 +116,10 @@ impl<S: Service> AnyService for S {
 
 /// h2 buffers what exceeds the client's flow-control window, and the stream counts towards the
 /// limit until it is sent.
-fn send(respond: &mut SendResponse<Bytes>, response: Response<Reply>) -> Result<(), h2::Error> {
+fn send(
+    respond: &mut SendResponse<Bytes>,
+    response: Response<GrpcResponseBody>,
+) -> Result<(), h2::Error> {
     let (head, reply) = response.into_parts();
     let mut stream =
         respond.send_response(Response::from_parts(head, ()), reply.is_end_stream())?;
@@ -124,30 +132,30 @@ fn send(respond: &mut SendResponse<Bytes>, response: Response<Reply>) -> Result<
 }
 
 /// A future that serves a connection until it closes.
-pub(super) struct Connection<'a> {
+pub(super) struct GrpcConnection<'a> {
     limits: &'a Limits,
     service: Arc<dyn AnyService>,
     executor: RequestExecutor,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionActivity>,
     client: Option<IpAddr>,
-    state: State,
-    keepalive: Option<Keepalive>,
+    state: HandshakeState,
+    keepalive: Option<KeepalivePinger>,
     /// Whether a GOAWAY has to be sent.
     is_shutdown_due: bool,
 }
 
-enum State {
-    Opening(Box<Handshake<Box<dyn Wire>>>),
-    Open(Box<h2::server::Connection<Box<dyn Wire>, Bytes>>),
+enum HandshakeState {
+    Opening(Box<Handshake<Box<dyn ConnectionIo>>>),
+    Open(Box<h2::server::Connection<Box<dyn ConnectionIo>, Bytes>>),
 }
 
-impl<'a> Connection<'a> {
+impl<'a> GrpcConnection<'a> {
     pub(super) fn new(
-        wire: Box<dyn Wire>,
+        wire: Box<dyn ConnectionIo>,
         limits: &'a Limits,
         service: Arc<dyn AnyService>,
         executor: RequestExecutor,
-        activity: Arc<Activity>,
+        activity: Arc<ConnectionActivity>,
         client: Option<IpAddr>,
     ) -> Self {
         let mut builder = h2::server::Builder::new();
@@ -167,7 +175,7 @@ impl<'a> Connection<'a> {
             executor,
             activity,
             client,
-            state: State::Opening(Box::new(builder.handshake(wire))),
+            state: HandshakeState::Opening(Box::new(builder.handshake(wire))),
             keepalive: None,
             is_shutdown_due: false,
         }
@@ -179,22 +187,22 @@ impl<'a> Connection<'a> {
     }
 }
 
-impl Future for Connection<'_> {
+impl Future for GrpcConnection<'_> {
     type Output = Result<(), h2::Error>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
         let connection = loop {
             let mut opened = match &mut this.state {
-                State::Open(connection) => break connection,
-                State::Opening(handshake) => ready!(Pin::new(handshake).poll(context))?,
+                HandshakeState::Open(connection) => break connection,
+                HandshakeState::Opening(handshake) => ready!(Pin::new(handshake).poll(context))?,
             };
             let pings = opened.ping_pong().zip(this.limits.ping_interval);
             this.keepalive = pings.map(|(pings, interval)| {
                 let activity = this.activity.clone();
-                Keepalive::new(pings, activity, interval, this.limits.ping_timeout)
+                KeepalivePinger::new(pings, activity, interval, this.limits.ping_timeout)
             });
-            this.state = State::Open(Box::new(opened));
+            this.state = HandshakeState::Open(Box::new(opened));
         };
         if std::mem::take(&mut this.is_shutdown_due) {
             connection.graceful_shutdown();
@@ -204,7 +212,7 @@ impl Future for Connection<'_> {
                 return Poll::Ready(Ok(()));
             };
             let (head, body) = request.into_parts();
-            let call = Call {
+            let call = IncomingCall {
                 head,
                 body: CallBody(body),
                 client: this.client,

@@ -64,26 +64,51 @@ pub enum Address {
     Udp(String),
 }
 
+/// An invalid `transport` or `endpoint` argument.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    /// A TCP endpoint has no port.
+    #[error("endpoint {0:?} is not host:port, as in \"0.0.0.0:4317\"")]
+    MissingPort(String),
+    /// A Unix socket has no path.
+    #[error("endpoint is empty, expected a path")]
+    EmptyPath,
+    /// The transport is neither TCP nor a Unix socket.
+    #[error(
+        "transport {0:?} is not supported, use \"tcp\" or \"unix\" (OTLP does not run over UDP)"
+    )]
+    UnsupportedTransport(String),
+}
+
+/// Why a socket cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum ListenError {
+    /// Another component of this process uses the address.
+    #[error(
+        "cannot listen on {0}: another component already listens there; change the endpoint of \
+         one of them"
+    )]
+    Taken(Address),
+    /// The operating system refused.
+    #[error("cannot listen on {address}: {}", explain(source))]
+    Bind { address: Address, source: io::Error },
+}
+
 impl Address {
     /// Parses Alloy's `transport` and `endpoint` arguments.
     ///
     /// # Errors
     /// If the transport is not supported, or the endpoint is invalid for it.
-    pub fn new(transport: &str, endpoint: &str) -> Result<Self, String> {
+    pub fn new(transport: &str, endpoint: &str) -> Result<Self, AddressError> {
         match transport {
-            "tcp" | "tcp4" | "tcp6" => match has_port(endpoint) {
-                true if transport == "tcp4" => Ok(Self::Tcp4(endpoint.to_owned())),
-                true => Ok(Self::Tcp(endpoint.to_owned())),
-                false => Err(format!(
-                    "endpoint {endpoint:?} is not host:port, as in \"0.0.0.0:4317\""
-                )),
-            },
-            "unix" if endpoint.is_empty() => Err("endpoint is empty, expected a path".to_owned()),
+            "tcp" | "tcp4" | "tcp6" if !has_port(endpoint) => {
+                Err(AddressError::MissingPort(endpoint.to_owned()))
+            }
+            "tcp4" => Ok(Self::Tcp4(endpoint.to_owned())),
+            "tcp" | "tcp6" => Ok(Self::Tcp(endpoint.to_owned())),
+            "unix" if endpoint.is_empty() => Err(AddressError::EmptyPath),
             "unix" => Ok(Self::Unix(endpoint.into())),
-            other => Err(format!(
-                "transport {other:?} is not supported, use \"tcp\" or \"unix\" (OTLP does not \
-                 run over UDP)"
-            )),
+            other => Err(AddressError::UnsupportedTransport(other.to_owned())),
         }
     }
 
@@ -118,7 +143,7 @@ impl fmt::Display for Address {
 /// The process's listening sockets. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Listeners {
-    slots: Arc<Mutex<HashMap<Address, Slot>>>,
+    slots: Arc<Mutex<HashMap<Address, ListenerSlot>>>,
     keep_open: Duration,
     handover: Duration,
     /// Whether the process is shutting down.
@@ -139,11 +164,11 @@ impl Default for Listeners {
 }
 
 #[derive(Debug)]
-enum Slot {
+enum ListenerSlot {
     /// In use by a server.
     Taken,
     /// Waiting for the next server, until the task closes it.
-    Idle(Socket, AbortOnDropHandle<()>),
+    Idle(BoundSocket, AbortOnDropHandle<()>),
 }
 
 impl Listeners {
@@ -161,10 +186,10 @@ impl Listeners {
     /// # Errors
     /// A message that names the address and the fix.
     #[boxed]
-    pub async fn open(&self, address: &Address) -> Result<Listener, String> {
+    pub async fn open(&self, address: &Address) -> Result<Listener, ListenError> {
         let patience = Instant::now() + self.handover;
         let kept = loop {
-            match self.take(address) {
+            match self.claim(address) {
                 Err(_) if Instant::now() < patience => sleep(RETRY_INTERVAL).await,
                 taken => break taken?,
             }
@@ -177,7 +202,7 @@ impl Listeners {
             registry,
         };
         while listener.socket.is_none() {
-            match Socket::bind(&listener.address).await {
+            match BoundSocket::bind(&listener.address).await {
                 Err(_) if self.make_room(&listener.address, patience) => {
                     sleep(RETRY_INTERVAL).await
                 }
@@ -196,14 +221,11 @@ impl Listeners {
         self.is_closing.store(true, Ordering::Relaxed);
     }
 
-    fn take(&self, address: &Address) -> Result<Option<Socket>, String> {
-        match self.lock().insert(address.clone(), Slot::Taken) {
+    fn claim(&self, address: &Address) -> Result<Option<BoundSocket>, ListenError> {
+        match self.lock().insert(address.clone(), ListenerSlot::Taken) {
             None => Ok(None),
-            Some(Slot::Idle(socket, _)) => Ok(Some(socket)),
-            Some(Slot::Taken) => Err(format!(
-                "cannot listen on {address}: another component already listens there; change \
-                 the endpoint of one of them"
-            )),
+            Some(ListenerSlot::Idle(socket, _)) => Ok(Some(socket)),
+            Some(ListenerSlot::Taken) => Err(ListenError::Taken(address.clone())),
         }
     }
 
@@ -213,14 +235,14 @@ impl Listeners {
         let mut may_work = false;
         self.lock().retain(|address, slot| {
             let is_rival = address != wanted && address.shares_port(wanted);
-            let is_idle = matches!(slot, Slot::Idle(..));
+            let is_idle = matches!(slot, ListenerSlot::Idle(..));
             may_work |= is_rival && (is_idle || Instant::now() < patience);
             !(is_rival && is_idle)
         });
         may_work
     }
 
-    fn give_back(&self, address: Address, socket: Socket) {
+    fn give_back(&self, address: Address, socket: BoundSocket) {
         // Without a runtime the process is exiting, so the socket is closed.
         let runtime = tokio::runtime::Handle::try_current().ok();
         let Some(runtime) = runtime.filter(|_| !self.is_closing.load(Ordering::Relaxed)) else {
@@ -232,18 +254,21 @@ impl Listeners {
         let closer = runtime.spawn(async move {
             sleep(registry.keep_open).await;
             let mut slots = registry.lock();
-            if matches!(slots.get(&waiting), Some(Slot::Idle(_, closer)) if closer.abort_handle().id() == task::id()) {
+            if matches!(slots.get(&waiting), Some(ListenerSlot::Idle(_, closer)) if closer.abort_handle().id() == task::id()) {
                 slots.remove(&waiting);
             }
         });
-        slots.insert(address, Slot::Idle(socket, AbortOnDropHandle::new(closer)));
+        slots.insert(
+            address,
+            ListenerSlot::Idle(socket, AbortOnDropHandle::new(closer)),
+        );
     }
 
     fn forget(&self, address: &Address) {
         self.lock().remove(address);
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Address, Slot>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Address, ListenerSlot>> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -251,7 +276,7 @@ impl Listeners {
 /// The socket of one server. It returns to the registry on drop.
 #[derive(Debug)]
 pub struct Listener {
-    socket: Option<Socket>,
+    socket: Option<BoundSocket>,
     address: Address,
     registry: Listeners,
 }
@@ -261,24 +286,26 @@ impl Listener {
     ///
     /// # Errors
     /// If the kernel fails, usually because of a resource limit. A later call may succeed.
-    pub async fn accept(&self) -> io::Result<Stream> {
+    pub async fn accept(&self) -> io::Result<AcceptedStream> {
         match self.socket() {
-            Socket::Tcp(listener) => {
+            BoundSocket::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
                 // Responses are small and latency matters. If this fails, the connection is already
                 // closed, which the next read reports.
                 let _ = stream.set_nodelay(true);
-                Ok(Stream::Tcp(stream))
+                Ok(AcceptedStream::Tcp(stream))
             }
-            Socket::Unix { listener, .. } => Ok(Stream::Unix(listener.accept().await?.0)),
-            Socket::Udp(_) => Err(io::Error::other("UDP sockets do not accept connections")),
+            BoundSocket::Unix { listener, .. } => {
+                Ok(AcceptedStream::Unix(listener.accept().await?.0))
+            }
+            BoundSocket::Udp(_) => Err(io::Error::other("UDP sockets do not accept connections")),
         }
     }
 
     /// The UDP socket, if this is one.
     pub fn datagrams(&self) -> Option<&UdpSocket> {
         match self.socket() {
-            Socket::Udp(socket) => Some(socket),
+            BoundSocket::Udp(socket) => Some(socket),
             _ => None,
         }
     }
@@ -291,9 +318,9 @@ impl Listener {
     /// The bound address, with the actual port if the configured one is 0. `None` for Unix sockets.
     pub fn local_address(&self) -> Option<SocketAddr> {
         match self.socket() {
-            Socket::Tcp(listener) => listener.local_addr().ok(),
-            Socket::Udp(socket) => socket.local_addr().ok(),
-            Socket::Unix { .. } => None,
+            BoundSocket::Tcp(listener) => listener.local_addr().ok(),
+            BoundSocket::Udp(socket) => socket.local_addr().ok(),
+            BoundSocket::Unix { .. } => None,
         }
     }
 
@@ -301,7 +328,7 @@ impl Listener {
         self.registry.metrics.of(&self.address)
     }
 
-    fn socket(&self) -> &Socket {
+    fn socket(&self) -> &BoundSocket {
         self.socket
             .as_ref()
             .expect("the socket exists until the listener is dropped")
@@ -318,47 +345,48 @@ impl Drop for Listener {
 }
 
 #[derive(Debug)]
-enum Socket {
+enum BoundSocket {
     Tcp(TcpListener),
     Unix {
         listener: UnixListener,
-        _file: Unlink,
+        _file: UnlinkGuard,
     },
     Udp(UdpSocket),
 }
 
 /// Removes the file of a Unix socket on drop.
 #[derive(Debug)]
-struct Unlink(PathBuf);
+struct UnlinkGuard(PathBuf);
 
-impl Drop for Unlink {
+impl Drop for UnlinkGuard {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-impl Socket {
-    async fn bind(address: &Address) -> Result<Self, String> {
+impl BoundSocket {
+    async fn bind(address: &Address) -> Result<Self, ListenError> {
+        let failed = |source| ListenError::Bind {
+            address: address.clone(),
+            source,
+        };
         match address {
             Address::Tcp(endpoint) | Address::Tcp4(endpoint) => {
                 bind(endpoint, matches!(address, Address::Tcp4(_)), listen)
                     .await
                     .map(Self::Tcp)
-                    .map_err(|error| explain(address, &error))
+                    .map_err(failed)
             }
             Address::Udp(endpoint) => bind(endpoint, false, receive)
                 .await
                 .map(Self::Udp)
-                .map_err(|error| explain(address, &error)),
+                .map_err(failed),
             Address::Unix(path) => {
-                remove_stale(path)
-                    .await
-                    .map_err(|error| explain(address, &error))?;
-                let listener =
-                    UnixListener::bind(path).map_err(|error| explain(address, &error))?;
+                remove_stale(path).await.map_err(failed)?;
+                let listener = UnixListener::bind(path).map_err(failed)?;
                 Ok(Self::Unix {
                     listener,
-                    _file: Unlink(path.clone()),
+                    _file: UnlinkGuard(path.clone()),
                 })
             }
         }
@@ -444,7 +472,8 @@ async fn remove_stale(path: &Path) -> io::Result<()> {
     }
 }
 
-fn explain(address: &Address, error: &io::Error) -> String {
+/// Describes a failure to bind, with advice if the cause is known.
+fn explain(error: &io::Error) -> String {
     let advice = match error.kind() {
         io::ErrorKind::AddrInUse => {
             "another process is using the address; stop it (find it with ss -ltnp) or choose another endpoint"
@@ -456,21 +485,21 @@ fn explain(address: &Address, error: &io::Error) -> String {
         io::ErrorKind::AddrNotAvailable => {
             "no interface of this host has that address; use 0.0.0.0 for all interfaces"
         }
-        _ => return format!("cannot listen on {address}: {error}"),
+        _ => return error.to_string(),
     };
-    format!("cannot listen on {address}: {advice}")
+    advice.to_owned()
 }
 
 /// An accepted connection.
 #[derive(Debug)]
-pub enum Stream {
+pub enum AcceptedStream {
     /// Over TCP.
     Tcp(TcpStream),
     /// Over a Unix socket.
     Unix(UnixStream),
 }
 
-impl Stream {
+impl AcceptedStream {
     /// The peer's IP address, or `None` for a Unix socket.
     pub fn peer(&self) -> Option<IpAddr> {
         self.ends()[0].map(|address| address.ip())
@@ -489,7 +518,7 @@ impl Stream {
     }
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for AcceptedStream {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -502,7 +531,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for AcceptedStream {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -560,7 +589,7 @@ mod tests {
         };
         let first = listeners.open(&loopback()).await.unwrap();
         let address = first.local_address().unwrap();
-        let busy = listeners.open(&loopback()).await.unwrap_err();
+        let busy = listeners.open(&loopback()).await.unwrap_err().to_string();
         assert!(busy.contains("127.0.0.1:0: another component"), "{busy}");
         let client = TcpStream::connect(address).await.unwrap();
         let leaving = async {
@@ -571,7 +600,7 @@ mod tests {
         let (second, ()) = tokio::join!(listeners.open(&next), leaving);
         let second = second.unwrap();
         assert_eq!(second.local_address(), Some(address));
-        let Stream::Tcp(accepted) = second.accept().await.unwrap() else {
+        let AcceptedStream::Tcp(accepted) = second.accept().await.unwrap() else {
             panic!("not TCP")
         };
         assert_eq!(accepted.peer_addr().unwrap(), client.local_addr().unwrap());
@@ -602,7 +631,7 @@ mod tests {
         let endpoint = taken.local_addr().unwrap().to_string();
         let address = Address::new("tcp", &endpoint).unwrap();
         let listeners = Listeners::default();
-        let error = listeners.open(&address).await.unwrap_err();
+        let error = listeners.open(&address).await.unwrap_err().to_string();
         assert!(
             error.contains(&endpoint) && error.contains("another process is using the address"),
             "{error}"
@@ -611,7 +640,7 @@ mod tests {
         drop(taken);
         assert!(listeners.open(&address).await.is_ok());
         let elsewhere = Address::new("tcp", "192.0.2.1:4317").unwrap();
-        let error = listeners.open(&elsewhere).await.unwrap_err();
+        let error = listeners.open(&elsewhere).await.unwrap_err().to_string();
         assert!(error.contains("no interface of this host"), "{error}");
     }
 
@@ -647,8 +676,15 @@ mod tests {
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         let listener = Listeners::default().open(&address).await.unwrap();
         let _client = UnixStream::connect(&path).await.unwrap();
-        assert!(matches!(listener.accept().await, Ok(Stream::Unix(_))));
-        let error = Listeners::default().open(&address).await.unwrap_err();
+        assert!(matches!(
+            listener.accept().await,
+            Ok(AcceptedStream::Unix(_))
+        ));
+        let error = Listeners::default()
+            .open(&address)
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(
             error.contains("another process is using the address"),
             "{error}"
@@ -663,7 +699,7 @@ mod tests {
             ("tcp", "host:otlp", "\"host:otlp\" is not host:port"),
             ("unix", "", "expected a path"),
         ] {
-            let error = Address::new(transport, endpoint).unwrap_err();
+            let error = Address::new(transport, endpoint).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

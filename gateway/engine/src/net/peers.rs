@@ -6,6 +6,7 @@
 
 use std::{
     future::poll_fn,
+    io,
     net::SocketAddr,
     pin::Pin,
     sync::{
@@ -24,13 +25,13 @@ use tokio::{
 };
 
 use super::{
-    client::HEADER_BYTES_MAX,
-    cork::Corked,
+    client::{HEADER_BYTES_MAX, NoResponseError},
+    cork::CorkedStream,
     dial::{self, Dialer},
-    failures::Failures,
-    grpc_client::Message,
-    parts::Registry,
-    subtasks::{Executor, Subtasks},
+    failures::FailureCounter,
+    grpc_client::GrpcRequestBody,
+    parts::BufferRegistry,
+    subtasks::{SubtaskExecutor, Subtasks},
 };
 
 /// The receive window of connections and streams. Responses are small, and the window is memory
@@ -61,7 +62,7 @@ const PING_BACKOFFS_MAX: u32 = 10;
 
 /// How calls are distributed over the addresses of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Balancing {
+pub enum BalancingPolicy {
     /// All calls go to the first reachable address.
     PickFirst,
     /// Each address in turn.
@@ -70,7 +71,7 @@ pub enum Balancing {
 
 /// Keepalive pings, which distinguish an idle connection from a dead one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pings {
+pub struct KeepaliveSettings {
     /// Idle time after which a ping is sent.
     pub interval: Duration,
     /// How long to wait for the response before closing the connection.
@@ -81,27 +82,27 @@ pub struct Pings {
 
 /// Connection and load-balancing settings.
 #[derive(Debug)]
-pub struct Settings {
+pub struct PeerSettings {
     /// Scheme, host and port.
     pub destination: Uri,
     /// How connections are opened.
     pub dial: dial::Settings,
     /// The load-balancing policy.
-    pub balancing: Balancing,
+    pub balancing: BalancingPolicy,
     /// Keepalive settings; `None` disables pings.
-    pub pings: Option<Pings>,
+    pub pings: Option<KeepaliveSettings>,
     /// Bytes of a request that may be buffered while waiting for the backend's flow-control window.
     pub send_buffer_bytes: usize,
 }
 
 /// All addresses of a backend.
 #[derive(Debug)]
-pub(super) struct Peers {
+pub(super) struct BackendAddresses {
     dialer: Dialer,
     destination: Uri,
-    balancing: Balancing,
+    balancing: BalancingPolicy,
     send_buffer_bytes: usize,
-    pings: Option<Pings>,
+    pings: Option<KeepaliveSettings>,
     /// How often the backend has sent `too_many_pings`. Each time doubles the ping interval.
     ping_backoffs: Arc<AtomicU32>,
     turn: AtomicUsize,
@@ -111,35 +112,35 @@ pub(super) struct Peers {
 
 #[derive(Debug, Default)]
 struct ResolvedPeers {
-    peers: Vec<Arc<Peer>>,
+    peers: Vec<Arc<BackendPeer>>,
     resolved: Option<Instant>,
     has_failed_since: bool,
 }
 
 #[derive(Debug)]
-struct Peer {
+struct BackendPeer {
     /// `None` where a proxy resolves the name.
     address: Option<SocketAddr>,
-    connections: Mutex<Vec<Connection>>,
+    connections: Mutex<Vec<PeerConnection>>,
     dialling: tokio::sync::Mutex<()>,
     skipped_until: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
-struct Connection {
-    sender: http2::SendRequest<Message>,
+struct PeerConnection {
+    sender: http2::SendRequest<GrpcRequestBody>,
     /// The reference count is one more than the number of calls in flight.
     calls: Arc<()>,
-    failures: Failures,
-    registry: Registry,
+    failures: FailureCounter,
+    registry: BufferRegistry,
 }
 
 /// A slot for one call on a connection, released on drop.
-pub(super) struct Lease {
-    pub(super) sender: http2::SendRequest<Message>,
+pub(super) struct CallLease {
+    pub(super) sender: http2::SendRequest<GrpcRequestBody>,
     /// The connection's consecutive failures.
-    pub(super) failures: Failures,
-    pub(super) registry: Registry,
+    pub(super) failures: FailureCounter,
+    pub(super) registry: BufferRegistry,
     _call: Arc<()>,
 }
 
@@ -149,8 +150,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
         .expect("nothing panics while it holds a peer's state")
 }
 
-impl Peers {
-    pub(super) fn new(settings: Settings) -> Self {
+impl BackendAddresses {
+    pub(super) fn new(settings: PeerSettings) -> Self {
         Self {
             dialer: Dialer::new(settings.dial),
             destination: settings.destination,
@@ -165,26 +166,26 @@ impl Peers {
     }
 
     /// A connection for the next call.
-    pub(super) async fn lease(&self) -> Result<Lease, String> {
+    pub(super) async fn lease(&self) -> Result<CallLease, NoResponseError> {
         let mut peers = self.peers().await?;
-        if self.balancing == Balancing::RoundRobin {
+        if self.balancing == BalancingPolicy::RoundRobin {
             let turn = self.turn.fetch_add(1, Ordering::Relaxed) % peers.len();
             peers.rotate_left(turn);
         }
         let now = Instant::now();
         peers.sort_by_key(|peer| lock(&peer.skipped_until).is_some_and(|until| until > now));
-        let mut failure = String::new();
+        let mut failure = None;
         for peer in &peers {
             match self.lease_from(peer).await {
                 Ok(lease) => return Ok(lease),
-                Err(error) => failure = error.to_string(),
+                Err(error) => failure = Some(error),
             }
         }
         lock(&self.known).has_failed_since = true;
-        Err(failure)
+        Err(failure.expect("a resolved name has at least one peer"))
     }
 
-    async fn lease_from(&self, peer: &Arc<Peer>) -> Result<Lease, dial::Error> {
+    async fn lease_from(&self, peer: &Arc<BackendPeer>) -> Result<CallLease, NoResponseError> {
         if let Some(lease) = peer.lease(CALLS_PER_CONNECTION) {
             return Ok(lease);
         }
@@ -217,16 +218,17 @@ impl Peers {
         }
     }
 
-    async fn connect(&self, address: Option<SocketAddr>) -> Result<Connection, dial::Error> {
+    async fn connect(
+        &self,
+        address: Option<SocketAddr>,
+    ) -> Result<PeerConnection, NoResponseError> {
         let stream = self.dialer.dial(&self.destination, address).await?;
-        let (cork, mut subtasks) = (Corked::new(stream), Subtasks::new());
+        let (cork, mut subtasks) = (CorkedStream::new(stream), Subtasks::new());
         let http2 = self.builder(subtasks.executor());
         let shaken = http2.handshake(TokioIo::new(cork.clone())).await;
-        let (sender, mut connection) = shaken.map_err(|error| {
-            dial::Error::new(format!(
-                "{} does not support HTTP/2: {error}",
-                self.destination
-            ))
+        let (sender, mut connection) = shaken.map_err(|error| NoResponseError::NoHttp2 {
+            destination: self.destination.to_string(),
+            source: Arc::new(error),
         })?;
         let (ping_backoffs, registry) = (self.ping_backoffs.clone(), cork.registry());
         tokio::spawn(async move {
@@ -252,15 +254,15 @@ impl Peers {
             })
             .await;
         });
-        Ok(Connection {
+        Ok(PeerConnection {
             sender,
             calls: Arc::default(),
-            failures: Failures::default(),
+            failures: FailureCounter::default(),
             registry,
         })
     }
 
-    fn builder(&self, executor: Executor) -> http2::Builder<Executor> {
+    fn builder(&self, executor: SubtaskExecutor) -> http2::Builder<SubtaskExecutor> {
         let mut http2 = http2::Builder::new(executor);
         http2
             .timer(TokioTimer::new())
@@ -283,7 +285,7 @@ impl Peers {
     }
 
     /// Returns the known peers, and resolves the name again if that is due.
-    async fn peers(&self) -> Result<Vec<Arc<Peer>>, String> {
+    async fn peers(&self) -> Result<Vec<Arc<BackendPeer>>, NoResponseError> {
         let (peers, is_due) = {
             let known = lock(&self.known);
             (known.peers.clone(), known.is_due())
@@ -303,9 +305,9 @@ impl Peers {
         let mut known = lock(&self.known);
         match addresses {
             Ok(addresses) => known.replace(addresses),
-            Err(message) if known.peers.is_empty() => return Err(message),
-            Err(message) => tracing::warn!(
-                error = message,
+            Err(error) if known.peers.is_empty() => return Err(error),
+            Err(error) => tracing::warn!(
+                error = error.to_string(),
                 "DNS lookup failed; using the previous addresses"
             ),
         }
@@ -314,22 +316,30 @@ impl Peers {
         Ok(known.peers.clone())
     }
 
-    async fn resolve(&self) -> Result<Vec<Option<SocketAddr>>, String> {
+    async fn resolve(&self) -> Result<Vec<Option<SocketAddr>>, NoResponseError> {
         if self.dialer.route(&self.destination).is_some() {
             return Ok(vec![None]);
         }
         let host = self.destination.host().unwrap_or_default();
         let bare = host.trim_start_matches('[').trim_end_matches(']');
         let port = self.destination.port_u16().unwrap_or(443);
-        let fault = |words: String| format!("cannot resolve {host:?}: {words}");
+        let fault = |error| NoResponseError::Resolve {
+            host: host.to_owned(),
+            source: Arc::new(error),
+        };
         let found = timeout(RESOLVE_TIMEOUT, lookup_host((bare, port))).await;
-        let found = found.map_err(|_| fault("the DNS lookup timed out".to_owned()))?;
-        let addresses: Vec<_> = found
-            .map_err(|error| fault(error.to_string()))?
-            .map(Some)
-            .collect();
+        let found = found.map_err(|_| {
+            fault(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "the DNS lookup timed out",
+            ))
+        })?;
+        let addresses: Vec<_> = found.map_err(fault)?.map(Some).collect();
         if addresses.is_empty() {
-            return Err(fault("the name has no address".to_owned()));
+            return Err(fault(io::Error::new(
+                io::ErrorKind::NotFound,
+                "the name has no address",
+            )));
         }
         Ok(addresses)
     }
@@ -350,13 +360,14 @@ impl ResolvedPeers {
     fn replace(&mut self, addresses: Vec<Option<SocketAddr>>) {
         let peer_at = |address| {
             let old = self.peers.iter().find(|peer| peer.address == address);
-            old.cloned().unwrap_or_else(|| Arc::new(Peer::new(address)))
+            old.cloned()
+                .unwrap_or_else(|| Arc::new(BackendPeer::new(address)))
         };
         self.peers = addresses.into_iter().map(peer_at).collect();
     }
 }
 
-impl Peer {
+impl BackendPeer {
     fn new(address: Option<SocketAddr>) -> Self {
         Self {
             address,
@@ -367,7 +378,7 @@ impl Peer {
     }
 
     /// Leases the connection with the fewest calls, if it has fewer than `calls_max`.
-    fn lease(&self, calls_max: usize) -> Option<Lease> {
+    fn lease(&self, calls_max: usize) -> Option<CallLease> {
         let mut connections = lock(&self.connections);
         connections.retain(|connection| {
             !connection.sender.is_closed() && !connection.failures.are_too_many()
@@ -379,13 +390,13 @@ impl Peer {
     }
 }
 
-impl Connection {
+impl PeerConnection {
     fn calls(&self) -> usize {
         Arc::strong_count(&self.calls) - 1
     }
 
-    fn lease(&self) -> Lease {
-        Lease {
+    fn lease(&self) -> CallLease {
+        CallLease {
             sender: self.sender.clone(),
             failures: self.failures.clone(),
             registry: self.registry.clone(),
@@ -413,8 +424,8 @@ mod tests {
         address
     }
 
-    fn peers(balancing: Balancing, addresses: &[SocketAddr]) -> Peers {
-        let peers = Peers::new(Settings {
+    fn peers(balancing: BalancingPolicy, addresses: &[SocketAddr]) -> BackendAddresses {
+        let peers = BackendAddresses::new(PeerSettings {
             destination: Uri::from_static("http://backend:1"),
             dial: dial::Settings::default(),
             balancing,
@@ -429,7 +440,7 @@ mod tests {
     }
 
     /// Connections to each address.
-    fn connections(peers: &Peers) -> Vec<usize> {
+    fn connections(peers: &BackendAddresses) -> Vec<usize> {
         let known = lock(&peers.known);
         known
             .peers
@@ -443,8 +454,8 @@ mod tests {
         let mut tasks = JoinSet::new();
         let addresses = [listen(&mut tasks).await, listen(&mut tasks).await];
         for (balancing, expected) in [
-            (Balancing::RoundRobin, [1, 1]),
-            (Balancing::PickFirst, [1, 0]),
+            (BalancingPolicy::RoundRobin, [1, 1]),
+            (BalancingPolicy::PickFirst, [1, 0]),
         ] {
             let peers = peers(balancing, &addresses);
             for _ in 0..4 {
@@ -463,15 +474,15 @@ mod tests {
             .local_addr()
             .unwrap();
         let there = listen(&mut tasks).await;
-        for balancing in [Balancing::RoundRobin, Balancing::PickFirst] {
+        for balancing in [BalancingPolicy::RoundRobin, BalancingPolicy::PickFirst] {
             let peers = peers(balancing, &[gone, there]);
             for _ in 0..4 {
                 peers.lease().await.unwrap();
             }
             assert_eq!(connections(&peers), [0, 1], "{balancing:?}");
         }
-        let peers = peers(Balancing::RoundRobin, &[gone]);
-        let error = peers.lease().await.err().unwrap();
+        let peers = peers(BalancingPolicy::RoundRobin, &[gone]);
+        let error = peers.lease().await.err().unwrap().to_string();
         assert!(
             error.starts_with("cannot connect to backend:1: "),
             "{error}"
@@ -481,7 +492,7 @@ mod tests {
     #[tokio::test]
     async fn connections_grow_with_calls_up_to_the_limit() {
         let mut tasks = JoinSet::new();
-        let peers = peers(Balancing::RoundRobin, &[listen(&mut tasks).await]);
+        let peers = peers(BalancingPolicy::RoundRobin, &[listen(&mut tasks).await]);
         let mut leases = Vec::new();
         for calls in 1..=CALLS_PER_CONNECTION * (CONNECTIONS_PER_ADDRESS + 1) {
             leases.push(peers.lease().await.unwrap());
@@ -499,7 +510,7 @@ mod tests {
     async fn remaining_addresses_keep_their_connections() {
         let mut tasks = JoinSet::new();
         let (stays, goes) = (listen(&mut tasks).await, listen(&mut tasks).await);
-        let peers = peers(Balancing::RoundRobin, &[stays, goes]);
+        let peers = peers(BalancingPolicy::RoundRobin, &[stays, goes]);
         for _ in 0..2 {
             peers.lease().await.unwrap();
         }

@@ -14,8 +14,8 @@ use rustls::{
 use sha2::{Digest, Sha256};
 
 use super::{
-    signatures::Signatures,
-    tls::{ClientTls, ServerTls},
+    signatures::SignatureAlgorithms,
+    tls::{ClientTls, ServerTls, TlsError},
 };
 
 /// The subject of the certificates. It is not verified.
@@ -26,7 +26,7 @@ const PROTOCOL: &[u8] = b"h2";
 
 /// The SHA-256 of a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Fingerprint(pub [u8; 32]);
+pub struct CertificateFingerprint(pub [u8; 32]);
 
 /// This process's certificate and private key. They are generated at startup, and the key is never
 /// stored or sent.
@@ -36,16 +36,16 @@ pub struct Identity {
 }
 
 /// Decides whether a fingerprint is currently trusted.
-pub type TrustedFingerprints = Arc<dyn Fn(Fingerprint) -> bool + Send + Sync>;
+pub type TrustedFingerprints = Arc<dyn Fn(CertificateFingerprint) -> bool + Send + Sync>;
 
 impl Identity {
     /// Generates a self-signed certificate.
     ///
     /// # Errors
     /// If the system provides no randomness.
-    pub fn generate() -> Result<Self, String> {
+    pub fn generate() -> Result<Self, TlsError> {
         let made = rcgen::generate_simple_self_signed(vec![SUBJECT.to_owned()]);
-        let made = made.map_err(|error| format!("failed to generate a certificate: {error}"))?;
+        let made = made.map_err(TlsError::Generate)?;
         Ok(Self {
             certificate: made.cert.der().clone(),
             key: PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()),
@@ -53,22 +53,22 @@ impl Identity {
     }
 
     /// The fingerprint that peers pin.
-    pub fn fingerprint(&self) -> Fingerprint {
-        Fingerprint::of(&self.certificate)
+    pub fn fingerprint(&self) -> CertificateFingerprint {
+        CertificateFingerprint::of(&self.certificate)
     }
 
     /// Returns a server configuration that only accepts trusted clients.
     ///
     /// # Errors
     /// If rustls rejects the certificate.
-    pub fn server(&self, trusted: TrustedFingerprints) -> Result<ServerTls, String> {
+    pub fn server(&self, trusted: TrustedFingerprints) -> Result<ServerTls, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
-            .map_err(|error| error.to_string())?
-            .with_client_cert_verifier(Pinned::new(provider, trusted))
+            .map_err(TlsError::Rustls)?
+            .with_client_cert_verifier(PinnedVerifier::new(provider, trusted))
             .with_single_cert(vec![self.certificate.clone()], self.key())
-            .map_err(|error| error.to_string())?;
+            .map_err(TlsError::Rustls)?;
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
         Ok(ServerTls::fixed(config))
     }
@@ -77,15 +77,15 @@ impl Identity {
     ///
     /// # Errors
     /// If rustls rejects the certificate.
-    pub fn client(&self, trusted: TrustedFingerprints) -> Result<ClientTls, String> {
+    pub fn client(&self, trusted: TrustedFingerprints) -> Result<ClientTls, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
-            .map_err(|error| error.to_string())?
+            .map_err(TlsError::Rustls)?
             .dangerous()
-            .with_custom_certificate_verifier(Pinned::new(provider, trusted))
+            .with_custom_certificate_verifier(PinnedVerifier::new(provider, trusted))
             .with_client_auth_cert(vec![self.certificate.clone()], self.key())
-            .map_err(|error| error.to_string())?;
+            .map_err(TlsError::Rustls)?;
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
         Ok(ClientTls::fixed(config))
     }
@@ -101,13 +101,13 @@ impl fmt::Debug for Identity {
     }
 }
 
-impl Fingerprint {
+impl CertificateFingerprint {
     fn of(certificate: &CertificateDer<'_>) -> Self {
         Self(Sha256::digest(certificate).into())
     }
 }
 
-impl fmt::Display for Fingerprint {
+impl fmt::Display for CertificateFingerprint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0
             .iter()
@@ -115,21 +115,21 @@ impl fmt::Display for Fingerprint {
     }
 }
 
-impl fmt::Debug for Fingerprint {
+impl fmt::Debug for CertificateFingerprint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{self}")
     }
 }
 
 /// Verifies client and server certificates by fingerprint.
-struct Pinned {
-    signatures: Signatures,
+struct PinnedVerifier {
+    signatures: SignatureAlgorithms,
     trusted: TrustedFingerprints,
 }
 
-impl Pinned {
+impl PinnedVerifier {
     fn new(provider: Arc<CryptoProvider>, trusted: TrustedFingerprints) -> Arc<Self> {
-        let signatures = Signatures(provider);
+        let signatures = SignatureAlgorithms(provider);
         Arc::new(Self {
             signatures,
             trusted,
@@ -137,7 +137,7 @@ impl Pinned {
     }
 
     fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
-        let fingerprint = Fingerprint::of(certificate);
+        let fingerprint = CertificateFingerprint::of(certificate);
         if (self.trusted)(fingerprint) {
             Ok(())
         } else {
@@ -148,13 +148,13 @@ impl Pinned {
     }
 }
 
-impl fmt::Debug for Pinned {
+impl fmt::Debug for PinnedVerifier {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Pinned")
     }
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -190,7 +190,7 @@ impl ServerCertVerifier for Pinned {
     }
 }
 
-impl ClientCertVerifier for Pinned {
+impl ClientCertVerifier for PinnedVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -29,19 +29,19 @@ const ROUNDS_MAX: usize = 16;
 /// cores. It is a few dozen times the cost of a handoff.
 const HEAVY: Duration = Duration::from_micros(250);
 
-/// Bits of [`Shared::state`].
+/// Bits of [`SubtaskQueue::state`].
 const POLLING: u8 = 1;
 const WOKEN: u8 = 2;
 
 /// The subtasks of one connection. Dropping this cancels them.
 pub(super) struct Subtasks {
-    shared: Arc<Shared>,
+    shared: Arc<SubtaskQueue>,
     waker: Waker,
     running: FuturesUnordered<BoxFuture<'static, ()>>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct SubtaskQueue {
     state: AtomicU8,
     task: AtomicWaker,
     started: Mutex<Vec<BoxFuture<'static, ()>>>,
@@ -49,19 +49,19 @@ struct Shared {
 
 /// Starts futures as subtasks.
 #[derive(Clone)]
-pub(super) struct Executor(Arc<Shared>);
+pub(super) struct SubtaskExecutor(Arc<SubtaskQueue>);
 
 /// Starts request handlers: as subtasks while they are cheap, and as tasks otherwise.
 #[derive(Clone)]
 pub(super) struct RequestExecutor {
-    subtasks: Executor,
+    subtasks: SubtaskExecutor,
     /// Whether the last request was expensive. A client's requests tend to be similar.
     is_heavy: Arc<AtomicBool>,
 }
 
 impl Subtasks {
     pub(super) fn new() -> Self {
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(SubtaskQueue::default());
         Self {
             waker: shared.clone().into(),
             shared,
@@ -69,8 +69,8 @@ impl Subtasks {
         }
     }
 
-    pub(super) fn executor(&self) -> Executor {
-        Executor(self.shared.clone())
+    pub(super) fn executor(&self) -> SubtaskExecutor {
+        SubtaskExecutor(self.shared.clone())
     }
 
     /// Polls the subtasks and the connection alternately, until the connection ends or all are
@@ -117,13 +117,13 @@ impl Drop for Subtasks {
     }
 }
 
-impl Shared {
+impl SubtaskQueue {
     fn started(&self) -> MutexGuard<'_, Vec<BoxFuture<'static, ()>>> {
         self.started.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Wake for Shared {
+impl Wake for SubtaskQueue {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -137,7 +137,7 @@ impl Wake for Shared {
     }
 }
 
-impl Executor {
+impl SubtaskExecutor {
     /// Returns the executor for a server. A connection's first requests count as expensive, because
     /// their cost is unknown.
     pub(super) fn of_requests(self) -> RequestExecutor {
@@ -148,7 +148,7 @@ impl Executor {
     }
 }
 
-impl<F: Future<Output = ()> + Send + 'static> rt::Executor<F> for Executor {
+impl<F: Future<Output = ()> + Send + 'static> rt::Executor<F> for SubtaskExecutor {
     fn execute(&self, future: F) {
         // A panic only ends its own request, as in a task.
         let subtask = AssertUnwindSafe(future).catch_unwind().map(drop).boxed();
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     /// Runs a connection with its subtasks, as a task.
-    async fn run<F>(connection: impl FnOnce(Executor) -> F) -> F::Output
+    async fn run<F>(connection: impl FnOnce(SubtaskExecutor) -> F) -> F::Output
     where
         F: Future<Output: Send> + Send + 'static,
     {

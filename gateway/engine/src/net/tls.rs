@@ -21,25 +21,28 @@ use rustls::{
 };
 use tokio::time::Instant;
 
-pub use super::pem::Pem;
 use super::{
     client_certificates::ClientCertificates,
-    pem::Stamp,
-    trust::{Trusted, add, add_system},
-    x509::Certificate,
+    pem::FileStamp,
+    trust::{TrustedRoots, add, add_system},
+    x509::CertificateParts,
+};
+pub use super::{
+    pem::{PemError, PemSource},
+    tls_error::TlsError,
 };
 
 /// Settings shared by servers and clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings {
+pub struct TlsSettings {
     /// The trusted CAs. A server only validates this file, and verifies clients with `client_ca`.
-    pub ca: Option<Pem>,
+    pub ca: Option<PemSource>,
     /// Whether the system's CAs are trusted in addition to `ca`.
     pub system_ca: bool,
     /// The certificate to present, with its chain.
-    pub certificate: Option<Pem>,
+    pub certificate: Option<PemSource>,
     /// The key of the certificate.
-    pub key: Option<Pem>,
+    pub key: Option<PemSource>,
     /// Minimum TLS version; empty means 1.2.
     pub min_version: String,
     /// Maximum TLS version; empty means 1.3.
@@ -53,9 +56,9 @@ pub struct Settings {
     pub reload_interval: Duration,
 }
 
-impl Settings {
+impl TlsSettings {
     /// The configured certificates and keys.
-    fn files(&self) -> impl Iterator<Item = Pem> {
+    fn files(&self) -> impl Iterator<Item = PemSource> {
         let named = [&self.ca, &self.certificate, &self.key];
         named.map(Clone::clone).into_iter().flatten()
     }
@@ -63,7 +66,7 @@ impl Settings {
 
 /// The TLS configuration of a server.
 #[derive(Debug)]
-pub struct ServerTls(Reloading<ServerConfig>);
+pub struct ServerTls(ReloadingConfig<ServerConfig>);
 
 impl ServerTls {
     /// Loads the configured certificates and keys.
@@ -71,19 +74,19 @@ impl ServerTls {
     /// # Errors
     /// A message that names the invalid setting or file.
     pub fn new(
-        settings: Settings,
+        settings: TlsSettings,
         clients: ClientCertificates,
         protocols: &'static [&'static str],
-    ) -> Result<Self, String> {
-        let files = settings.files().chain(clients.authorities().cloned());
+    ) -> Result<Self, TlsError> {
+        let files = settings.files().chain(clients.ca_certificates().cloned());
         let (interval, files) = (settings.reload_interval, files.collect());
         let make = move || server_config(&settings, &clients, protocols);
-        Reloading::new(interval, files, make).map(Self)
+        ReloadingConfig::new(interval, files, make).map(Self)
     }
 
     /// Wraps a configuration that is never reloaded.
     pub(super) fn fixed(config: ServerConfig) -> Self {
-        Self(Reloading::fixed(config))
+        Self(ReloadingConfig::fixed(config))
     }
 
     /// The configuration for a new connection.
@@ -95,9 +98,9 @@ impl ServerTls {
 /// A server's current TLS configuration, if any. It can be replaced at runtime, and applies to new
 /// connections.
 #[derive(Clone, Debug, Default)]
-pub struct Encryption(Arc<ArcSwapOption<ServerTls>>);
+pub struct ServerTlsHandle(Arc<ArcSwapOption<ServerTls>>);
 
-impl Encryption {
+impl ServerTlsHandle {
     /// Replaces the configuration. `None` disables TLS.
     pub fn set(&self, tls: Option<Arc<ServerTls>>) {
         self.0.store(tls);
@@ -109,7 +112,7 @@ impl Encryption {
     }
 }
 
-impl From<Option<ServerTls>> for Encryption {
+impl From<Option<ServerTls>> for ServerTlsHandle {
     fn from(tls: Option<ServerTls>) -> Self {
         Self(Arc::new(ArcSwapOption::new(tls.map(Arc::new))))
     }
@@ -118,8 +121,8 @@ impl From<Option<ServerTls>> for Encryption {
 /// The TLS configuration of a client.
 #[derive(Debug)]
 pub struct ClientTls {
-    read: OnceLock<Reloading<ClientConfig>>,
-    settings: Settings,
+    read: OnceLock<ReloadingConfig<ClientConfig>>,
+    settings: TlsSettings,
     skip_verify: bool,
     protocols: &'static [&'static str],
 }
@@ -131,10 +134,10 @@ impl ClientTls {
     /// # Errors
     /// A message that names the invalid setting or file.
     pub fn new(
-        settings: Settings,
+        settings: TlsSettings,
         skip_verify: bool,
         protocols: &'static [&'static str],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, TlsError> {
         let tls = Self {
             read: OnceLock::new(),
             settings,
@@ -151,10 +154,10 @@ impl ClientTls {
     /// # Errors
     /// As [`ClientTls::new`], if all files exist.
     pub fn awaiting_files(
-        settings: Settings,
+        settings: TlsSettings,
         skip_verify: bool,
         protocols: &'static [&'static str],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, TlsError> {
         if !settings.files().any(|file| file.is_missing()) {
             return Self::new(settings, skip_verify, protocols);
         }
@@ -169,8 +172,8 @@ impl ClientTls {
     /// Wraps a configuration that is never reloaded.
     pub(super) fn fixed(config: ClientConfig) -> Self {
         Self {
-            read: OnceLock::from(Reloading::fixed(config)),
-            settings: Settings::default(),
+            read: OnceLock::from(ReloadingConfig::fixed(config)),
+            settings: TlsSettings::default(),
             skip_verify: false,
             protocols: &[],
         }
@@ -180,7 +183,7 @@ impl ClientTls {
     ///
     /// # Errors
     /// If a file is still missing or invalid.
-    pub fn config(&self) -> Result<Arc<ClientConfig>, String> {
+    pub fn config(&self) -> Result<Arc<ClientConfig>, TlsError> {
         if let Some(read) = self.read.get() {
             return Ok(read.get());
         }
@@ -188,41 +191,42 @@ impl ClientTls {
             (self.settings.clone(), self.skip_verify, self.protocols);
         let (interval, files) = (settings.reload_interval, settings.files().collect());
         let make = move || client_config(&settings, skip_verify, protocols);
-        let read = Reloading::new(interval, files, make)?;
+        let read = ReloadingConfig::new(interval, files, make)?;
         Ok(self.read.get_or_init(|| read).get())
     }
 }
 
-type ConfigFactory<T> = dyn Fn() -> Result<T, String> + Send + Sync;
+type ConfigFactory<T> = dyn Fn() -> Result<T, TlsError> + Send + Sync;
 
-struct Reloading<T> {
+struct ReloadingConfig<T> {
     current: ArcSwap<T>,
-    make: Box<ConfigFactory<T>>,
+    /// `None` if the value is never reloaded.
+    make: Option<Box<ConfigFactory<T>>>,
     interval: Duration,
-    files: Vec<Pem>,
+    files: Vec<PemSource>,
     seen: Mutex<FileStates>,
 }
 
 /// The state of the files at the last check.
 struct FileStates {
     at: Instant,
-    stamps: Vec<Option<Stamp>>,
+    stamps: Vec<Option<FileStamp>>,
 }
 
-impl<T> Reloading<T> {
+impl<T> ReloadingConfig<T> {
     fn new(
         interval: Duration,
-        files: Vec<Pem>,
-        make: impl Fn() -> Result<T, String> + Send + Sync + 'static,
-    ) -> Result<Self, String> {
+        files: Vec<PemSource>,
+        make: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
+    ) -> Result<Self, TlsError> {
         // The metadata is taken first, so that a file that changes while it is read is read again.
         let seen = Mutex::new(FileStates {
             at: Instant::now(),
-            stamps: files.iter().map(Pem::stamp).collect(),
+            stamps: files.iter().map(PemSource::stamp).collect(),
         });
         Ok(Self {
             current: ArcSwap::from_pointee(make()?),
-            make: Box::new(make),
+            make: Some(Box::new(make)),
             interval,
             files,
             seen,
@@ -233,7 +237,7 @@ impl<T> Reloading<T> {
     fn fixed(value: T) -> Self {
         Self {
             current: ArcSwap::from_pointee(value),
-            make: Box::new(|| Err("the configuration was not loaded from files".to_owned())),
+            make: None,
             interval: Duration::ZERO,
             files: Vec::new(),
             seen: Mutex::new(FileStates {
@@ -244,8 +248,10 @@ impl<T> Reloading<T> {
     }
 
     fn get(&self) -> Arc<T> {
-        if self.is_due() {
-            match (self.make)() {
+        if let Some(make) = &self.make
+            && self.is_due()
+        {
+            match make() {
                 Ok(fresh) => self.current.store(Arc::new(fresh)),
                 Err(error) => {
                     tracing::warn!(%error, "failed to reload TLS files; keeping the previous ones");
@@ -264,7 +270,7 @@ impl<T> Reloading<T> {
         if seen.at.elapsed() < self.interval {
             return false;
         }
-        let stamps: Vec<_> = self.files.iter().map(Pem::stamp).collect();
+        let stamps: Vec<_> = self.files.iter().map(PemSource::stamp).collect();
         let have_changed = stamps != seen.stamps;
         *seen = FileStates {
             at: Instant::now(),
@@ -274,24 +280,24 @@ impl<T> Reloading<T> {
     }
 }
 
-impl<T> fmt::Debug for Reloading<T> {
+impl<T> fmt::Debug for ReloadingConfig<T> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
-            .debug_struct("Reloading")
+            .debug_struct("ReloadingConfig")
             .field("interval", &self.interval)
             .finish()
     }
 }
 
 fn server_config(
-    settings: &Settings,
+    settings: &TlsSettings,
     clients: &ClientCertificates,
     protocols: &[&str],
-) -> Result<ServerConfig, String> {
+) -> Result<ServerConfig, TlsError> {
     let provider = Arc::new(provider(settings)?);
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions(settings)?)
-        .map_err(|error| format!("TLS versions and cipher suites are incompatible: {error}"))?;
+        .map_err(TlsError::IncompatibleSuites)?;
     if let Some(ca) = &settings.ca {
         ca.certificates()?;
     }
@@ -299,29 +305,30 @@ fn server_config(
         None => builder.with_no_client_auth(),
         Some(verifier) => builder.with_client_cert_verifier(verifier),
     };
-    let shown = identity(settings, &provider)?
-        .ok_or("a TLS server needs a certificate and its key: set cert_file and key_file")?;
+    let shown = identity(settings, &provider)?.ok_or(TlsError::NoServerCertificate)?;
     let mut config = builder.with_cert_resolver(shown);
     config.alpn_protocols = alpn(protocols);
     Ok(config)
 }
 
 fn client_config(
-    settings: &Settings,
+    settings: &TlsSettings,
     skip_verify: bool,
     protocols: &[&str],
-) -> Result<ClientConfig, String> {
+) -> Result<ClientConfig, TlsError> {
     let provider = Arc::new(provider(settings)?);
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions(settings)?)
-        .map_err(|error| format!("TLS versions and cipher suites are incompatible: {error}"))?;
+        .map_err(TlsError::IncompatibleSuites)?;
     let shown = identity(settings, &provider)?;
     let builder = if skip_verify {
         builder
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AnyServer(schemes(&provider))))
     } else {
-        let verifier = trusted(settings)?.of_servers(provider)?;
+        let verifier = trusted(settings)?
+            .of_servers(provider)
+            .map_err(TlsError::ServerVerifier)?;
         builder
             .dangerous()
             .with_custom_certificate_verifier(verifier)
@@ -341,8 +348,8 @@ fn alpn(protocols: &[&str]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-fn trusted(settings: &Settings) -> Result<Trusted, String> {
-    let mut trusted = Trusted::empty();
+fn trusted(settings: &TlsSettings) -> Result<TrustedRoots, TlsError> {
+    let mut trusted = TrustedRoots::empty();
     if let Some(ca) = &settings.ca {
         add(&mut trusted, ca)?;
     }
@@ -354,21 +361,19 @@ fn trusted(settings: &Settings) -> Result<Trusted, String> {
 
 /// Loads the certificate and its key, if they are configured.
 fn identity(
-    settings: &Settings,
+    settings: &TlsSettings,
     provider: &CryptoProvider,
-) -> Result<Option<Arc<SingleCertAndKey>>, String> {
+) -> Result<Option<Arc<SingleCertAndKey>>, TlsError> {
     match (&settings.certificate, &settings.key) {
         (None, None) => Ok(None),
-        (Some(_), None) => Err("a certificate needs its key: set key_file or key_pem".to_owned()),
-        (None, Some(_)) => Err("a key needs its certificate: set cert_file or cert_pem".to_owned()),
+        (Some(_), None) => Err(TlsError::MissingKey),
+        (None, Some(_)) => Err(TlsError::MissingCertificate),
         (Some(certificate), Some(key)) => {
             let shown = certified(certificate.certificates()?, key.key()?, provider);
-            let shown = shown.map_err(|error| {
-                format!(
-                    "cannot use the certificate in {} with the key in {}: {error}",
-                    certificate.origin(),
-                    key.origin()
-                )
+            let shown = shown.map_err(|source| TlsError::KeyPair {
+                certificate: certificate.origin(),
+                key: key.origin(),
+                source,
             })?;
             Ok(Some(Arc::new(shown.into())))
         }
@@ -382,9 +387,10 @@ fn certified(
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, Error> {
     let key = provider.key_provider.load_private_key(key)?;
-    let is_its_own = |old: &Certificate<'_>| key.public_key().is_none_or(|key| key == old.key());
+    let is_its_own =
+        |old: &CertificateParts<'_>| key.public_key().is_none_or(|key| key == old.key());
     // rustls skips this check for X.509 v1 certificates, which it cannot parse.
-    let old = chain.first().and_then(Certificate::parse);
+    let old = chain.first().and_then(CertificateParts::parse);
     let old = old.filter(|found| found.is_v1).map(|old| is_its_own(&old));
     let certified = CertifiedKey::new(chain, key);
     match (old, certified.keys_match()) {
@@ -395,19 +401,15 @@ fn certified(
     }
 }
 
-fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+fn versions(settings: &TlsSettings) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
     // Versions before 1.2 are not supported, so a lower minimum is always satisfied.
     let min = version("min_version", &settings.min_version, OLDEST)?.max(OLDEST);
     let max = version("max_version", &settings.max_version, NEWEST)?;
     if max < OLDEST {
-        return Err(format!(
-            "max_version = {:?} is not supported: TLS 1.0 and 1.1 are insecure, use \"1.2\" or \
-             \"1.3\"",
-            settings.max_version
-        ));
+        return Err(TlsError::InsecureMaxVersion(settings.max_version.clone()));
     }
     if min > max {
-        return Err("min_version of TLS must not be above max_version".to_owned());
+        return Err(TlsError::VersionOrder);
     }
     let all: [(u8, &'static SupportedProtocolVersion); 2] = [(OLDEST, &TLS12), (NEWEST, &TLS13)];
     let within = all
@@ -470,16 +472,17 @@ fn is_weak(suite: &str) -> bool {
 const UNKNOWN_CURVE: &str = "P521";
 
 /// The minor number of a TLS version.
-fn version(argument: &str, name: &str, default: u8) -> Result<u8, String> {
+fn version(argument: &'static str, name: &str, default: u8) -> Result<u8, TlsError> {
     match name.strip_prefix("TLS ").unwrap_or(name) {
         "" => Ok(default),
         "1.0" | "TLS10" => Ok(0),
         "1.1" | "TLS11" => Ok(1),
         "1.2" => Ok(2),
         "1.3" => Ok(3),
-        _ => Err(format!(
-            "{argument} = {name:?} is not a TLS version, use \"1.2\" or \"1.3\""
-        )),
+        _ => Err(TlsError::UnknownVersion {
+            argument,
+            name: name.to_owned(),
+        }),
     }
 }
 
@@ -490,7 +493,7 @@ pub fn install_provider() {
     let _ = aws_lc_rs::default_provider().install_default();
 }
 
-fn provider(settings: &Settings) -> Result<CryptoProvider, String> {
+fn provider(settings: &TlsSettings) -> Result<CryptoProvider, TlsError> {
     let mut provider = aws_lc_rs::default_provider();
     if !settings.cipher_suites.is_empty() {
         let mut suites = provider.cipher_suites.clone();
@@ -513,7 +516,7 @@ fn provider(settings: &Settings) -> Result<CryptoProvider, String> {
     Ok(provider)
 }
 
-fn suite(offered: &[SupportedCipherSuite], name: &str) -> Result<rustls::CipherSuite, String> {
+fn suite(offered: &[SupportedCipherSuite], name: &str) -> Result<rustls::CipherSuite, TlsError> {
     // rustls writes TLS13_AES_128_GCM_SHA256 where the standard and Go write TLS_AES_....
     let matches = |suite: &&SupportedCipherSuite| {
         let own = format!("{:?}", suite.suite());
@@ -523,27 +526,21 @@ fn suite(offered: &[SupportedCipherSuite], name: &str) -> Result<rustls::CipherS
         .iter()
         .find(matches)
         .map(SupportedCipherSuite::suite)
-        .ok_or_else(|| {
-            format!(
-                "cipher suite {name:?} is not supported: suites without forward secrecy or \
-                 authenticated encryption are not offered; use one of {}",
-                offered
-                    .iter()
-                    .map(|suite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_"))
-                    .collect::<Vec<_>>()
-                    .join(", ")
-            )
+        .ok_or_else(|| TlsError::UnsupportedSuite {
+            name: name.to_owned(),
+            offered: offered
+                .iter()
+                .map(|suite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_"))
+                .collect(),
         })
 }
 
-fn group(name: &str) -> Result<&'static dyn SupportedKxGroup, String> {
+fn group(name: &str) -> Result<&'static dyn SupportedKxGroup, TlsError> {
     match name {
         "X25519" => Ok(aws_lc_rs::kx_group::X25519),
         "P256" => Ok(aws_lc_rs::kx_group::SECP256R1),
         "P384" => Ok(aws_lc_rs::kx_group::SECP384R1),
-        _ => Err(format!(
-            "curve {name:?} is not supported, use \"X25519\", \"P256\" or \"P384\""
-        )),
+        _ => Err(TlsError::UnsupportedCurve(name.to_owned())),
     }
 }
 
@@ -603,24 +600,25 @@ impl ServerCertVerifier for AnyServer {
 mod tests {
     use super::*;
 
-    fn settings() -> Settings {
+    fn settings() -> TlsSettings {
         let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-        Settings {
-            certificate: Some(Pem::Text(made.cert.pem())),
-            key: Some(Pem::Text(made.signing_key.serialize_pem())),
-            ..Settings::default()
+        TlsSettings {
+            certificate: Some(PemSource::Text(made.cert.pem())),
+            key: Some(PemSource::Text(made.signing_key.serialize_pem())),
+            ..TlsSettings::default()
         }
     }
 
-    fn refusal(change: impl FnOnce(&mut Settings)) -> String {
+    fn refusal(change: impl FnOnce(&mut TlsSettings)) -> String {
         let mut settings = settings();
         change(&mut settings);
         ServerTls::new(settings, ClientCertificates::Unasked, &[])
             .err()
+            .map(|error| error.to_string())
             .unwrap_or_default()
     }
 
-    type Change = fn(&mut Settings);
+    type Change = fn(&mut TlsSettings);
 
     #[test]
     fn invalid_settings_are_rejected() {
@@ -642,7 +640,7 @@ mod tests {
             (|s| s.key = None, "a certificate needs its key"),
             (|s| s.certificate = None, "a key needs its certificate"),
             (
-                |s| s.ca = Some(Pem::File("/nowhere/ca.pem".into())),
+                |s| s.ca = Some(PemSource::File("/nowhere/ca.pem".into())),
                 "cannot read /nowhere/ca.pem",
             ),
         ];
@@ -682,7 +680,7 @@ mod tests {
     fn keys_do_not_appear_in_messages() {
         let shown = format!("{:?}", settings());
         assert!(!shown.contains("BEGIN"), "{shown}");
-        let refusal = refusal(|s| s.key = Some(Pem::Text("-----BEGIN SECRET".to_owned())));
+        let refusal = refusal(|s| s.key = Some(PemSource::Text("-----BEGIN SECRET".to_owned())));
         assert!(
             !refusal.contains("SECRET") && !refusal.is_empty(),
             "{refusal}"
@@ -718,13 +716,18 @@ mod tests {
     fn client_files_may_appear_later() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("ca");
-        let settings = Settings {
-            ca: Some(Pem::File(path.clone())),
-            ..Settings::default()
+        let settings = TlsSettings {
+            ca: Some(PemSource::File(path.clone())),
+            ..TlsSettings::default()
         };
         assert!(ClientTls::new(settings.clone(), false, &[]).is_err());
         let tls = ClientTls::awaiting_files(settings.clone(), false, &[]).unwrap();
-        assert!(tls.config().unwrap_err().contains("cannot read"));
+        assert!(
+            tls.config()
+                .unwrap_err()
+                .to_string()
+                .contains("cannot read")
+        );
         std::fs::write(&path, "no certificate").unwrap();
         assert!(ClientTls::awaiting_files(settings, false, &[]).is_err());
         let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
@@ -742,11 +745,11 @@ mod tests {
             std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
         };
         write();
-        let settings = Settings {
-            certificate: Some(Pem::File(certificate.clone())),
-            key: Some(Pem::File(key.clone())),
+        let settings = TlsSettings {
+            certificate: Some(PemSource::File(certificate.clone())),
+            key: Some(PemSource::File(key.clone())),
             reload_interval: Duration::from_secs(3600),
-            ..Settings::default()
+            ..TlsSettings::default()
         };
         let mut tls = ServerTls::new(settings, ClientCertificates::Unasked, &[]).unwrap();
         let first = tls.config();

@@ -16,38 +16,36 @@ use rustls::{
     crypto::CryptoProvider,
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::{
-        ParsedCertificate, WebPkiClientVerifier,
+        ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier,
         danger::{ClientCertVerified, ClientCertVerifier},
     },
 };
 
-use super::{pem::Pem, signatures::Signatures, x509::Certificate};
+use super::{
+    pem::PemSource, signatures::SignatureAlgorithms, tls::TlsError, x509::CertificateParts,
+};
 
 /// A set of trusted CAs.
 #[derive(Debug)]
-pub(super) struct Trusted {
+pub(super) struct TrustedRoots {
     roots: RootCertStore,
     /// The explicitly configured certificates, which may include the peer's own.
     named: Vec<CertificateDer<'static>>,
 }
 
 /// Adds the system's CAs.
-pub(super) fn add_system(trusted: &mut Trusted) -> Result<(), String> {
+pub(super) fn add_system(trusted: &mut TrustedRoots) -> Result<(), TlsError> {
     // Unparsable certificates are skipped, because system stores often contain some.
     let found = rustls_native_certs::load_native_certs().certs;
     trusted.roots.add_parsable_certificates(found);
     if trusted.roots.is_empty() {
-        return Err(
-            "the system has no CA certificates: install the ca-certificates package, or \
-             configure a CA file"
-                .to_owned(),
-        );
+        return Err(TlsError::NoSystemCa);
     }
     Ok(())
 }
 
 /// Adds the certificates in `ca`, of which at least one must be usable.
-pub(super) fn add(trusted: &mut Trusted, ca: &Pem) -> Result<(), String> {
+pub(super) fn add(trusted: &mut TrustedRoots, ca: &PemSource) -> Result<(), TlsError> {
     let (mut added, mut left_out) = (0, None);
     for certificate in ca.certificates()? {
         match trusted.roots.add(certificate.clone()) {
@@ -59,10 +57,10 @@ pub(super) fn add(trusted: &mut Trusted, ca: &Pem) -> Result<(), String> {
         }
     }
     match left_out {
-        Some(error) if added == 0 => Err(format!(
-            "cannot trust a certificate in {}: {error}",
-            ca.origin()
-        )),
+        Some(source) if added == 0 => Err(TlsError::InvalidCa {
+            origin: ca.origin(),
+            source,
+        }),
         Some(error) => {
             tracing::warn!("ignoring a certificate in {}: {error}", ca.origin());
             Ok(())
@@ -71,7 +69,7 @@ pub(super) fn add(trusted: &mut Trusted, ca: &Pem) -> Result<(), String> {
     }
 }
 
-impl Trusted {
+impl TrustedRoots {
     /// Returns an empty set.
     pub(super) fn empty() -> Self {
         Self {
@@ -92,14 +90,14 @@ impl Trusted {
     pub(super) fn of_servers(
         self,
         provider: Arc<CryptoProvider>,
-    ) -> Result<Arc<dyn ServerCertVerifier>, String> {
+    ) -> Result<Arc<dyn ServerCertVerifier>, VerifierBuilderError> {
         let builder =
             WebPkiServerVerifier::builder_with_provider(self.roots.into(), provider.clone());
-        let webpki = builder.build().map_err(|error| error.to_string())?;
-        Ok(Arc::new(Servers {
+        let webpki = builder.build()?;
+        Ok(Arc::new(ServerVerifier {
             webpki,
             named: self.named,
-            signatures: Signatures(provider),
+            signatures: SignatureAlgorithms(provider),
         }))
     }
 
@@ -111,7 +109,7 @@ impl Trusted {
         self,
         provider: Arc<CryptoProvider>,
         required: bool,
-    ) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    ) -> Result<Arc<dyn ClientCertVerifier>, VerifierBuilderError> {
         let roots = Arc::new(self.roots);
         let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
         let builder = if required {
@@ -119,11 +117,11 @@ impl Trusted {
         } else {
             builder.allow_unauthenticated()
         };
-        Ok(Arc::new(Clients {
-            webpki: builder.build().map_err(|error| error.to_string())?,
+        Ok(Arc::new(ClientVerifier {
+            webpki: builder.build()?,
             roots,
             named: self.named,
-            signatures: Signatures(provider),
+            signatures: SignatureAlgorithms(provider),
         }))
     }
 }
@@ -137,20 +135,20 @@ fn is_named(
     if !named.iter().any(|named| named == shown) {
         return Ok(false);
     }
-    if let Some(certificate) = Certificate::parse(shown) {
+    if let Some(certificate) = CertificateParts::parse(shown) {
         certificate.check_time(now)?;
     }
     Ok(true)
 }
 
 #[derive(Debug)]
-struct Servers {
+struct ServerVerifier {
     webpki: Arc<WebPkiServerVerifier>,
     named: Vec<CertificateDer<'static>>,
-    signatures: Signatures,
+    signatures: SignatureAlgorithms,
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -191,17 +189,17 @@ impl ServerCertVerifier for Servers {
 }
 
 #[derive(Debug)]
-struct Clients {
+struct ClientVerifier {
     webpki: Arc<dyn ClientCertVerifier>,
     roots: Arc<RootCertStore>,
     named: Vec<CertificateDer<'static>>,
-    signatures: Signatures,
+    signatures: SignatureAlgorithms,
 }
 
-impl Clients {
+impl ClientVerifier {
     /// Whether this is an X.509 v1 certificate that a trusted CA has signed.
     fn is_signed_v1(&self, shown: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
-        let Some(old) = Certificate::parse(shown).filter(|found| found.is_v1) else {
+        let Some(old) = CertificateParts::parse(shown).filter(|found| found.is_v1) else {
             return Ok(false);
         };
         let algorithms = &self.signatures.0.signature_verification_algorithms;
@@ -214,7 +212,7 @@ impl Clients {
     }
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn offer_client_auth(&self) -> bool {
         self.webpki.offer_client_auth()
     }
@@ -274,43 +272,47 @@ mod tests {
     use super::*;
     use crate::net::{
         client_certificates::ClientCertificates,
-        tls::{ClientTls, ServerTls, Settings},
+        tls::{ClientTls, ServerTls, TlsSettings},
         x509::tests::{Issuer, issuer, to_v1},
     };
 
     /// PEM with these certificates.
-    fn pem(certificates: &[CertificateDer<'_>]) -> Pem {
+    fn pem(certificates: &[CertificateDer<'_>]) -> PemSource {
         let block = |certificate: &CertificateDer<'_>| {
             let text = base64::Engine::encode(&base64::prelude::BASE64_STANDARD, certificate);
             format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n")
         };
-        Pem::Text(certificates.iter().map(block).collect())
+        PemSource::Text(certificates.iter().map(block).collect())
     }
 
     /// Returns an X.509 v1 certificate and its key.
-    fn old(issuer: &Issuer) -> (Pem, Pem) {
+    fn old(issuer: &Issuer) -> (PemSource, PemSource) {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         let new = params.signed_by(&key, issuer).unwrap();
         let old = to_v1(new.der(), issuer.key());
-        (pem(&[old]), Pem::Text(key.serialize_pem()))
+        (pem(&[old]), PemSource::Text(key.serialize_pem()))
     }
 
-    fn own(issuer: &Issuer) -> (Pem, Pem) {
+    fn own(issuer: &Issuer) -> (PemSource, PemSource) {
         (
             pem(&[issuer.der().clone()]),
-            Pem::Text(issuer.key().serialize_pem()),
+            PemSource::Text(issuer.key().serialize_pem()),
         )
     }
 
-    fn settings(ca: Option<&Issuer>, identity: Option<(Pem, Pem)>, version: &str) -> Settings {
+    fn settings(
+        ca: Option<&Issuer>,
+        identity: Option<(PemSource, PemSource)>,
+        version: &str,
+    ) -> TlsSettings {
         let (certificate, key) = identity.unzip();
-        Settings {
+        TlsSettings {
             ca: ca.map(|ca| own(ca).0),
             certificate,
             key,
             max_version: version.to_owned(),
-            ..Settings::default()
+            ..TlsSettings::default()
         }
     }
 
@@ -326,7 +328,7 @@ mod tests {
             let sent = stream.write_all(b"!").await;
             sent.map_err(|error| error.to_string())
         };
-        let connector = TlsConnector::from(client.config()?);
+        let connector = TlsConnector::from(client.config().map_err(|error| error.to_string())?);
         let asking = async {
             let name = ServerName::try_from("localhost").unwrap();
             let stream = connector.connect(name, near).await;
@@ -399,7 +401,7 @@ mod tests {
         for version in ["1.2", "1.3"] {
             let identity = (
                 pem(&[leaf.der().clone()]),
-                Pem::Text(leaf_key.serialize_pem()),
+                PemSource::Text(leaf_key.serialize_pem()),
             );
             let server = settings(None, Some(identity), version);
             let server = ServerTls::new(server, ClientCertificates::Unasked, &[]).unwrap();

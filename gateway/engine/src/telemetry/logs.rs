@@ -31,8 +31,8 @@ use tracing_subscriber::{
 };
 
 use super::{
-    Spans,
-    lines::{Lines, LogWriter},
+    TracingHandle,
+    lines::{InternalLogBuffer, LogWriter},
 };
 
 /// Maximum length of a field value in bytes. Longer messages from backends and clients are
@@ -41,7 +41,7 @@ const VALUE_LENGTH_MAX: usize = 512;
 
 /// The minimum level to log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Keyword)]
-pub enum Level {
+pub enum LogLevel {
     /// Errors only.
     #[keyword("error")]
     Error,
@@ -59,7 +59,7 @@ pub enum Level {
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Keyword)]
-pub enum Format {
+pub enum LogFormat {
     /// `ts=... level=info msg="..." key=value`
     #[default]
     #[keyword("logfmt", "")]
@@ -73,9 +73,9 @@ pub enum Format {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogSettings {
     /// The minimum level to log.
-    pub level: Level,
+    pub level: LogLevel,
     /// The format of log lines.
-    pub format: Format,
+    pub format: LogFormat,
 }
 
 /// The log target for lines that display telemetry. They are never forwarded as telemetry, which
@@ -83,16 +83,20 @@ pub struct LogSettings {
 pub const SHOWN: &str = "corten::shown";
 
 /// Corten's own crates, to which the level applies. Dependencies log less.
-const OWN: [&str; 12] = [
+const OWN: [&str; 16] = [
     "collectors",
     "common",
     "corten",
+    "discovery",
     "engine",
+    "kafka",
     "loadtest",
     "loki",
     "otelcol",
+    "other",
     "profiler",
     "prometheus",
+    "pyroscope",
     "ring",
     "tail",
     "wal",
@@ -111,8 +115,8 @@ type Layers = Vec<Box<dyn Layer<Registry> + Send + Sync>>;
 pub struct Logs {
     filter: reload::Handle<EnvFilter, Registry>,
     is_json: Arc<AtomicBool>,
-    lines: Lines,
-    spans: Spans,
+    lines: InternalLogBuffer,
+    spans: TracingHandle,
 }
 
 impl Logs {
@@ -135,8 +139,8 @@ impl Logs {
     fn made() -> (Self, Layers) {
         let settings = LogSettings::default();
         let (filter, handle) = reload::Layer::new(filter(settings.level));
-        let is_json = Arc::new(AtomicBool::new(settings.format == Format::Json));
-        let lines = Lines::default();
+        let is_json = Arc::new(AtomicBool::new(settings.format == LogFormat::Json));
+        let lines = InternalLogBuffer::default();
         let line = LineFormatter {
             is_json: is_json.clone(),
         };
@@ -145,7 +149,7 @@ impl Logs {
             .event_format(line)
             // Log lines do not include spans, so this layer does not enable any.
             .with_filter(filter.and(filter_fn(|metadata| metadata.is_event())));
-        let (spans, span_layer) = Spans::new();
+        let (spans, span_layer) = TracingHandle::new();
         let logs = Self {
             filter: handle,
             is_json,
@@ -157,29 +161,29 @@ impl Logs {
 
     /// Applies the settings of a `logging` block.
     pub fn apply(&self, settings: LogSettings) {
-        let is_json = settings.format == Format::Json;
+        let is_json = settings.format == LogFormat::Json;
         self.is_json.store(is_json, Ordering::Relaxed);
         // This fails only if the subscriber is gone.
         let _ = self.filter.reload(filter(settings.level));
     }
 
     /// The buffer of log lines.
-    pub fn lines(&self) -> &Lines {
+    pub fn lines(&self) -> &InternalLogBuffer {
         &self.lines
     }
 
     /// The process's own spans.
-    pub fn spans(&self) -> &Spans {
+    pub fn spans(&self) -> &TracingHandle {
         &self.spans
     }
 }
 
-fn filter(level: Level) -> EnvFilter {
+fn filter(level: LogLevel) -> EnvFilter {
     let (ours, others) = match level {
-        Level::Error => ("error", "error"),
-        Level::Warn => ("warn", "warn"),
-        Level::Info => ("info", "warn"),
-        Level::Debug => ("debug", "info"),
+        LogLevel::Error => ("error", "error"),
+        LogLevel::Warn => ("warn", "warn"),
+        LogLevel::Info => ("info", "warn"),
+        LogLevel::Debug => ("debug", "info"),
     };
     let own = OWN.map(|name| format!("{name}={ours}")).join(",");
     EnvFilter::new(format!("{others},{own}"))
@@ -204,7 +208,7 @@ where
     ) -> fmt::Result {
         let mut time = String::new();
         SystemTime.format_time(&mut Writer::new(&mut time))?;
-        let mut fields = Fields {
+        let mut fields = LogFields {
             map: Map::new(),
             whole: event.metadata().target() == SHOWN,
         };
@@ -250,13 +254,13 @@ fn logfmt(value: &Value) -> String {
     }
 }
 
-struct Fields {
+struct LogFields {
     map: Map<String, Value>,
     /// Whether to skip truncation and redaction.
     whole: bool,
 }
 
-impl Fields {
+impl LogFields {
     fn put(&mut self, field: &Field, value: Value) {
         let name = if field.name() == "message" {
             "msg"
@@ -280,7 +284,7 @@ impl Fields {
     }
 }
 
-impl Visit for Fields {
+impl Visit for LogFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         self.put_text(field, format!("{value:?}"));
     }

@@ -36,7 +36,7 @@ pub struct MetricsEndpoint {
 
 /// The parameters of a scrape.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Query {
+pub struct ScrapeQuery {
     /// The decoded query parameters, in order.
     parameters: Vec<(String, String)>,
     /// The scrape timeout, if the scraper sent one.
@@ -47,7 +47,7 @@ pub struct Query {
 pub const TIMEOUT_HEADER: HeaderName =
     HeaderName::from_static("x-prometheus-scrape-timeout-seconds");
 
-impl Query {
+impl ScrapeQuery {
     /// Reads the parameters from a request's URL and headers.
     pub fn of(url: &Uri, headers: &HeaderMap) -> Self {
         let pairs = url.query().unwrap_or_default().split('&');
@@ -81,18 +81,18 @@ impl Query {
 }
 
 /// The future of a scrape.
-pub type Shown = Pin<Box<dyn Future<Output = Result<MetricsEndpoint, String>> + Send>>;
+pub type MetricsFuture = Pin<Box<dyn Future<Output = Result<MetricsEndpoint, String>> + Send>>;
 
-type Show = Arc<dyn Fn(&Query) -> Shown + Send + Sync>;
+type Show = Arc<dyn Fn(&ScrapeQuery) -> MetricsFuture + Send + Sync>;
 
 /// The registered endpoints. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct MetricsEndpoints {
-    shared: Arc<Shared>,
+    shared: Arc<EndpointTable>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct EndpointTable {
     /// Handlers by path. The number distinguishes an instance from its replacement.
     shown: RwLock<HashMap<String, (u64, Show)>>,
     number: AtomicU64,
@@ -105,7 +105,11 @@ impl MetricsEndpoints {
     }
 
     /// Registers a component's handler until the returned guard is dropped.
-    pub fn open<F>(&self, id: &str, show: impl Fn(&Query) -> F + Send + Sync + 'static) -> Open
+    pub fn open<F>(
+        &self,
+        id: &str,
+        show: impl Fn(&ScrapeQuery) -> F + Send + Sync + 'static,
+    ) -> EndpointGuard
     where
         F: Future<Output = Result<MetricsEndpoint, String>> + Send + 'static,
     {
@@ -113,7 +117,7 @@ impl MetricsEndpoints {
         let number = self.shared.number.fetch_add(1, Ordering::Relaxed);
         let show: Show = Arc::new(move |query| Box::pin(show(query)));
         self.with(|shown| shown.insert(path.clone(), (number, show)));
-        Open {
+        EndpointGuard {
             metrics_endpoints: self.clone(),
             path,
             number,
@@ -122,12 +126,12 @@ impl MetricsEndpoints {
 
     /// Starts a scrape of `url`, or returns `None` if it has no handler. Dropping the future
     /// cancels the scrape.
-    pub fn look(&self, url: &Uri, headers: &HeaderMap) -> Option<Shown> {
+    pub fn scrape(&self, url: &Uri, headers: &HeaderMap) -> Option<MetricsFuture> {
         let shown = self.shared.shown.read();
         let shown = shown.unwrap_or_else(PoisonError::into_inner);
         let show = shown.get(url.path()).map(|(_, show)| show.clone());
         drop(shown);
-        show.map(|show| show(&Query::of(url, headers)))
+        show.map(|show| show(&ScrapeQuery::of(url, headers)))
     }
 
     fn with<T>(&self, action: impl FnOnce(&mut HashMap<String, (u64, Show)>) -> T) -> T {
@@ -144,13 +148,13 @@ impl fmt::Debug for MetricsEndpoints {
 
 /// Keeps an endpoint registered.
 #[derive(Debug)]
-pub struct Open {
+pub struct EndpointGuard {
     metrics_endpoints: MetricsEndpoints,
     path: String,
     number: u64,
 }
 
-impl Drop for Open {
+impl Drop for EndpointGuard {
     fn drop(&mut self) {
         self.metrics_endpoints.with(|shown| {
             if shown
@@ -173,7 +177,7 @@ mod tests {
     async fn latest_registration_serves_the_path() {
         let metrics_endpoints = MetricsEndpoints::default();
         let show = |body: &'static str| {
-            move |query: &Query| {
+            move |query: &ScrapeQuery| {
                 let (all, patience) = (query.all("a"), query.patience);
                 let body = format!("{body} {:?} {patience:?}", all.collect::<Vec<_>>());
                 let exhibit = MetricsEndpoint {
@@ -191,7 +195,7 @@ mod tests {
             .parse()
             .unwrap();
         let headers = HeaderMap::from_iter([(TIMEOUT_HEADER, HeaderValue::from_static("9.5"))]);
-        let look = async || match metrics_endpoints.look(&url, &headers) {
+        let look = async || match metrics_endpoints.scrape(&url, &headers) {
             Some(shown) => String::from_utf8(shown.await.unwrap().body.to_vec()).unwrap(),
             None => "nothing".to_owned(),
         };

@@ -10,9 +10,9 @@ use tokio::{
 };
 
 use crate::{
-    dial::{Dialer, Stream, limited},
+    dial::{DialError, Dialer, Stream, limited},
     log_once::LogOnce,
-    page::{Labels, Page},
+    page::{ExpositionWriter, Labels},
 };
 
 /// Maximum response size. There are about 60 lines for each of up to 63 slab classes.
@@ -136,18 +136,35 @@ warm_max_factor lru_crawler_warm_max_factor gauge Age limit of the warm LRU rela
 /// Commands that have hit and miss counts.
 const COMMANDS: [&str; 6] = ["get", "delete", "incr", "decr", "cas", "touch"];
 
+/// The statistics could not be fetched.
+#[derive(Debug, thiserror::Error)]
+enum StatsError {
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    #[error("connection failed: {0}")]
+    Io(#[from] std::io::Error),
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error("response is larger than {MAX_RESPONSE_BYTES} bytes")]
+    TooLarge,
+    #[error("the server closed the connection")]
+    Closed,
+    #[error("unexpected response {line:?} to {command}")]
+    Unexpected { line: String, command: String },
+}
+
 /// The memcached collector.
 #[derive(Debug)]
-pub struct Memcached {
+pub struct MemcachedCollector {
     dialer: Dialer,
     place: String,
     limit: Duration,
     /// The connection, reused across collections. Concurrent collections wait for it.
-    kept: Mutex<Option<Connection>>,
+    kept: Mutex<Option<MemcachedConnection>>,
     said: LogOnce,
 }
 
-impl Memcached {
+impl MemcachedCollector {
     /// Creates a collector for `host:port` or a Unix socket path. `limit` is the request timeout.
     pub fn new(dialer: Dialer, place: String, limit: Duration) -> Self {
         Self {
@@ -161,11 +178,11 @@ impl Memcached {
 
     /// Collects and writes all metrics. If that fails, only `memcached_up` is written.
     pub async fn collect(&self, exposition: &mut Exposition) {
-        let mut page = Page::new(exposition);
+        let mut page = ExpositionWriter::new(exposition);
         let asked = self.fetch_stats().await;
-        let why = asked.as_ref().err();
-        if self.said.should_log("server", why.map(String::as_str)) {
-            let (place, why) = (&self.place, why.map_or("", String::as_str));
+        let why = asked.as_ref().err().map(ToString::to_string);
+        if self.said.should_log("server", why.as_deref()) {
+            let (place, why) = (&self.place, why.unwrap_or_default());
             tracing::warn!("failed to collect metrics from memcached at {place}: {why}");
         }
         let is_up = f64::from(u8::from(asked.is_ok()));
@@ -175,7 +192,7 @@ impl Memcached {
         }
     }
 
-    async fn fetch_stats(&self) -> Result<Report, String> {
+    async fn fetch_stats(&self) -> Result<StatsReport, StatsError> {
         let mut kept = self.kept.lock().await;
         if let Some(mut connection) = kept.take() {
             // The server may have closed the connection, so reconnect on an error, but not after a
@@ -191,25 +208,25 @@ impl Memcached {
             }
         }
         let stream = self.dialer.dial(&self.place, self.limit).await?;
-        let mut connection = Connection(BufReader::new(stream));
+        let mut connection = MemcachedConnection(BufReader::new(stream));
         let report = connection.report(self.limit).await?;
         *kept = Some(connection);
         Ok(report)
     }
 }
 
-struct Connection(BufReader<Stream>);
+struct MemcachedConnection(BufReader<Stream>);
 
-impl std::fmt::Debug for Connection {
+impl std::fmt::Debug for MemcachedConnection {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("Connection")
     }
 }
 
-impl Connection {
-    async fn report(&mut self, limit: Duration) -> Result<Report, String> {
+impl MemcachedConnection {
+    async fn report(&mut self, limit: Duration) -> Result<StatsReport, StatsError> {
         let asked = async {
-            Ok(Report {
+            Ok(StatsReport {
                 server: self.stats("stats").await?,
                 settings: self.stats("stats settings").await?,
                 slabs: self.stats("stats slabs").await?,
@@ -217,20 +234,19 @@ impl Connection {
             })
         };
         let asked = timeout(limit, asked).await;
-        asked.unwrap_or_else(|_| Err(format!("no response within {limit:?}")))
+        asked.unwrap_or(Err(StatsError::Timeout(limit)))
     }
 
     /// Sends a `stats` command and reads lines such as `STAT uptime 7` until `END`.
-    async fn stats(&mut self, question: &str) -> Result<Stats, String> {
-        let failed = |error: std::io::Error| format!("connection failed: {error}");
+    async fn stats(&mut self, question: &str) -> Result<Stats, StatsError> {
         let request = format!("{question}\r\n");
-        self.0.write_all(request.as_bytes()).await.map_err(failed)?;
-        self.0.flush().await.map_err(failed)?;
+        self.0.write_all(request.as_bytes()).await?;
+        self.0.flush().await?;
         let mut stats = Stats::new();
         let mut answer = (&mut self.0).take(MAX_RESPONSE_BYTES);
         loop {
             let mut line = Vec::new();
-            answer.read_until(b'\n', &mut line).await.map_err(failed)?;
+            answer.read_until(b'\n', &mut line).await?;
             let line = String::from_utf8_lossy(&line);
             match line.trim_end().split_once(' ') {
                 None if line.starts_with("END") => return Ok(stats),
@@ -239,16 +255,14 @@ impl Connection {
                     stats.insert(name.to_owned(), value.to_owned());
                 }
                 _ if answer.limit() == 0 => {
-                    return Err(format!(
-                        "response is larger than {MAX_RESPONSE_BYTES} bytes"
-                    ));
+                    return Err(StatsError::TooLarge);
                 }
-                _ if line.is_empty() => return Err("the server closed the connection".to_owned()),
+                _ if line.is_empty() => return Err(StatsError::Closed),
                 _ => {
-                    return Err(format!(
-                        "unexpected response {:?} to {question}",
-                        line.trim_end()
-                    ));
+                    return Err(StatsError::Unexpected {
+                        line: line.trim_end().to_owned(),
+                        command: question.to_owned(),
+                    });
                 }
             }
         }
@@ -257,15 +271,15 @@ impl Connection {
 
 /// The responses to all `stats` commands.
 #[derive(Debug, Default)]
-struct Report {
+struct StatsReport {
     server: Stats,
     settings: Stats,
     slabs: Stats,
     items: Stats,
 }
 
-impl Report {
-    fn write(&self, page: &mut Page) {
+impl StatsReport {
+    fn write(&self, page: &mut ExpositionWriter) {
         let server = &self.server;
         let version = server.get("version").map_or("", String::as_str);
         page.info(
@@ -342,7 +356,13 @@ impl Report {
 /// HELP text of the command metrics.
 const COMMANDS_HELP: &str = "Number of commands by type and outcome.";
 
-fn commands(stats: &Stats, outcomes: &[&str], metric: &str, labels: Labels, page: &mut Page) {
+fn commands(
+    stats: &Stats,
+    outcomes: &[&str],
+    metric: &str,
+    labels: Labels,
+    page: &mut ExpositionWriter,
+) {
     let mut write = |command: &str, status: &str, count: f64| {
         let mut labels = labels.to_vec();
         labels.extend([("command", command), ("status", status)]);
@@ -372,7 +392,7 @@ fn commands(stats: &Stats, outcomes: &[&str], metric: &str, labels: Labels, page
 }
 
 /// Writes the statistics of a table that the server reported.
-fn rows(stats: &Stats, table: &str, labels: Labels, page: &mut Page) {
+fn rows(stats: &Stats, table: &str, labels: Labels, page: &mut ExpositionWriter) {
     for row in table.lines() {
         let mut words = row.splitn(4, ' ');
         let (Some(stat), Some(metric), Some(kind), Some(help)) =
@@ -456,7 +476,7 @@ mod tests {
         }
     }
 
-    async fn shown(memcached: &Memcached) -> String {
+    async fn shown(memcached: &MemcachedCollector) -> String {
         let mut page = Exposition::new();
         memcached.collect(&mut page).await;
         page.finish()
@@ -472,7 +492,7 @@ mod tests {
             tokio::spawn(serve(server, 8));
             Box::pin(async { Ok(Box::new(client) as Stream) })
         });
-        let memcached = Memcached::new(dialer, "cache:11211".to_owned(), LIMIT);
+        let memcached = MemcachedCollector::new(dialer, "cache:11211".to_owned(), LIMIT);
         for connections in [1, 1, 2] {
             let text = shown(&memcached).await;
             for line in [
@@ -503,8 +523,8 @@ mod tests {
 
     #[tokio::test]
     async fn unreachable_server_is_down() {
-        let dialer = Dialer::new(|_| Box::pin(async { Err("connection refused".to_owned()) }));
-        let memcached = Memcached::new(dialer, "cache:11211".to_owned(), LIMIT);
+        let dialer = Dialer::new(|_| Box::pin(async { Err("connection refused".into()) }));
+        let memcached = MemcachedCollector::new(dialer, "cache:11211".to_owned(), LIMIT);
         assert!(shown(&memcached).await.ends_with("\nmemcached_up 0\n"));
     }
 }

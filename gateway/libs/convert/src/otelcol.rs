@@ -17,19 +17,19 @@ mod transport;
 
 use crate::{
     Exists,
-    body::{Block, Body, label, label_in, list, quote},
-    report::Level,
-    scalar::Variables,
-    table::{Converter, Field, elsewhere, group, ignored, moved, unsupported},
-    yaml::{Content, Node},
+    body::{BlockBody, GeneratedBlock, label, label_in, list, quote},
+    report::DiagnosticLevel,
+    scalar::VariableSyntax,
+    table::{Converter, FieldMapping, elsewhere, group, ignored, moved, unsupported},
+    yaml::{NodeContent, YamlNode},
 };
 
 /// A Collector component type that has an equivalent.
-struct Component {
+struct CollectorComponent {
     /// The type name and its aliases.
     names: &'static [&'static str],
     component: &'static str,
-    fields: &'static [Field],
+    fields: &'static [FieldMapping],
     /// The signals that it emits.
     signals: &'static [&'static str],
     /// Builds additional components that it needs.
@@ -37,18 +37,18 @@ struct Component {
 }
 
 /// Adds arguments to a component and returns its additional components.
-type Companions = fn(&mut Converter, &Source<'_>, &mut Body) -> Vec<Block>;
+type Companions = fn(&mut Converter, &ComponentSource<'_>, &mut BlockBody) -> Vec<GeneratedBlock>;
 
 /// The source configuration of a component.
-struct Source<'a> {
-    root: &'a Node,
-    settings: &'a Node,
+struct ComponentSource<'a> {
+    root: &'a YamlNode,
+    settings: &'a YamlNode,
     label: &'a str,
 }
 
 const SIGNALS: &[&str] = &["metrics", "logs", "traces"];
 
-const FILE: &[Field] = &[
+const FILE: &[FieldMapping] = &[
     elsewhere("receivers"),
     elsewhere("processors"),
     elsewhere("exporters"),
@@ -100,7 +100,7 @@ const NO_EQUIVALENT: &str = "the `logging` block has no equivalent setting";
 const OWN_LOGS: &str = "add a receiver to `write_to` in the `logging` block";
 
 /// The pipeline for one signal in a group.
-struct Pipeline {
+struct CollectorPipeline {
     group: String,
     /// The scope of its processors: the group, or the pipeline itself.
     place: String,
@@ -110,30 +110,30 @@ struct Pipeline {
     exporters: Vec<String>,
 }
 
-struct Pipelines<'a> {
+struct PipelineBuilder<'a> {
     exists: Exists,
-    root: &'a Node,
+    root: &'a YamlNode,
     /// A prefix for all labels.
     prefix: &'a str,
-    all: Vec<Pipeline>,
+    all: Vec<CollectorPipeline>,
 }
 
 /// Converts a configuration.
-pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
-    let mut converter = Converter::new(Variables::Collector, exists);
+pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
+    let mut converter = Converter::new(VariableSyntax::Collector, exists);
     converter.convert(FILE, root);
     unknown_schemes(&mut converter, root);
-    let mut body = Body::default();
+    let mut body = BlockBody::default();
     logging(root, &mut body);
     add(&mut converter, root, "", &mut body);
     (converter, body)
 }
 
 /// Adds the components of a configuration, with a prefix on their labels.
-pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &mut Body) {
+pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body: &mut BlockBody) {
     let service = root.get("service").cloned().unwrap_or_default();
     extensions::convert(converter, root, &service, body);
-    let pipelines = Pipelines {
+    let pipelines = PipelineBuilder {
         exists: converter.exists,
         root,
         prefix,
@@ -152,11 +152,11 @@ pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &m
 }
 
 /// Returns the pipelines sorted by group, then in [`SIGNALS`] order.
-fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<Pipeline> {
+fn read(converter: &mut Converter, root: &YamlNode, service: &YamlNode) -> Vec<CollectorPipeline> {
     let mut pipelines = Vec::new();
     for entry in service
         .get("pipelines")
-        .map(Node::entries)
+        .map(YamlNode::entries)
         .unwrap_or_default()
     {
         let (signal, group) = parts(&entry.key);
@@ -166,7 +166,11 @@ fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<Pipeline>
             continue;
         }
         let ids = |key: &str| {
-            let ids = entry.value.get(key).map(Node::elements).unwrap_or_default();
+            let ids = entry
+                .value
+                .get(key)
+                .map(YamlNode::elements)
+                .unwrap_or_default();
             ids.iter()
                 .filter_map(|id| id.text().map(str::to_owned))
                 .collect::<Vec<_>>()
@@ -177,9 +181,11 @@ fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<Pipeline>
                 "the pipeline `{}` has no receiver or no exporter",
                 entry.key
             );
-            converter.report.add(Level::Critical, entry.line, message);
+            converter
+                .report
+                .add(DiagnosticLevel::Critical, entry.line, message);
         }
-        pipelines.push(Pipeline {
+        pipelines.push(CollectorPipeline {
             group: group.to_owned(),
             place: group.to_owned(),
             signal: signal.to_owned(),
@@ -192,15 +198,15 @@ fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<Pipeline>
     pipelines.sort_by(|a, b| (&a.group, place(&a.signal)).cmp(&(&b.group, place(&b.signal))));
     part(
         &mut pipelines,
-        root.get("connectors").unwrap_or(&Node::default()),
+        root.get("connectors").unwrap_or(&YamlNode::default()),
     );
     pipelines
 }
 
 /// Gives a pipeline its own processors if it shares one with a pipeline of the same group that
 /// feeds it through a connector. Sharing it would create a cycle.
-fn part(pipelines: &mut [Pipeline], connectors: &Node) {
-    let loops = |to: &Pipeline| {
+fn part(pipelines: &mut [CollectorPipeline], connectors: &YamlNode) {
+    let loops = |to: &CollectorPipeline| {
         pipelines.iter().any(|from| {
             let connects =
                 |id: &String| connectors.entry(id).is_some() && to.receivers.contains(id);
@@ -243,7 +249,10 @@ fn label_of(group: &str, id: &str) -> String {
 }
 
 /// Looks up the mapping for an ID, even if this build lacks the component.
-fn known(components: &'static [Component], id: &str) -> Option<&'static Component> {
+fn known(
+    components: &'static [CollectorComponent],
+    id: &str,
+) -> Option<&'static CollectorComponent> {
     let kind = parts(id).0;
     components
         .iter()
@@ -325,13 +334,13 @@ fn alternative(id: &str) -> &'static str {
 
 // === impl Pipelines ===
 
-impl Pipelines<'_> {
+impl PipelineBuilder<'_> {
     fn group(
         &self,
         converter: &mut Converter,
         group: &str,
         used: &mut Vec<String>,
-        body: &mut Body,
+        body: &mut BlockBody,
     ) {
         let here = || {
             self.all
@@ -381,7 +390,7 @@ impl Pipelines<'_> {
         }
     }
 
-    fn processors(&self, converter: &mut Converter, place: &str, body: &mut Body) {
+    fn processors(&self, converter: &mut Converter, place: &str, body: &mut BlockBody) {
         let here = || {
             self.all
                 .iter()
@@ -390,8 +399,9 @@ impl Pipelines<'_> {
         for id in unique(here().flat_map(|pipeline| &pipeline.processors)) {
             let next = |signal: &str| {
                 let pipeline = here().find(|pipeline| pipeline.signal == signal);
-                let at =
-                    |pipeline: &Pipeline| pipeline.processors.iter().position(|other| other == id);
+                let at = |pipeline: &CollectorPipeline| {
+                    pipeline.processors.iter().position(|other| other == id)
+                };
                 let next = pipeline.and_then(|found| Some(self.next_inputs(found, at(found)? + 1)));
                 next.unwrap_or_default()
             };
@@ -403,17 +413,19 @@ impl Pipelines<'_> {
     fn component(
         &self,
         converter: &mut Converter,
-        (section, known): (&str, &'static [Component]),
+        (section, known): (&str, &'static [CollectorComponent]),
         group: &str,
         id: &str,
         next: &dyn Fn(&str) -> Vec<String>,
-        body: &mut Body,
+        body: &mut BlockBody,
     ) {
         let entry = self.root.get(section).and_then(|section| section.entry(id));
         let Some(entry) = entry else {
             let message =
                 format!("a pipeline refers to `{id}`, which is not defined in `{section}`");
-            converter.report.add(Level::Critical, None, message);
+            converter
+                .report
+                .add(DiagnosticLevel::Critical, None, message);
             return;
         };
         let Some(component) = self::known(known, id) else {
@@ -430,7 +442,7 @@ impl Pipelines<'_> {
         let mut made = converter.convert(component.fields, &entry.value);
         let label = self.label(group, id);
         if let Some(companions) = component.companions {
-            let source = Source {
+            let source = ComponentSource {
                 root: self.root,
                 settings: &entry.value,
                 label: &label,
@@ -439,7 +451,7 @@ impl Pipelines<'_> {
             companions.into_iter().for_each(|block| body.push(block));
         }
         if !component.signals.is_empty() {
-            let mut output = Body::default();
+            let mut output = BlockBody::default();
             for signal in component.signals {
                 let consumers = next(signal);
                 if !consumers.is_empty() {
@@ -448,7 +460,7 @@ impl Pipelines<'_> {
             }
             made.block("output", output);
         }
-        body.push(Block::new(component.component, &label, made));
+        body.push(GeneratedBlock::new(component.component, &label, made));
     }
 
     fn label(&self, group: &str, id: &str) -> String {
@@ -462,7 +474,8 @@ impl Pipelines<'_> {
 
     /// Returns a connector's group, which is the first group that exports to it.
     fn connector_group(&self, id: &str) -> &str {
-        let sends = |pipeline: &&Pipeline| pipeline.exporters.iter().any(|other| other == id);
+        let sends =
+            |pipeline: &&CollectorPipeline| pipeline.exporters.iter().any(|other| other == id);
         let pipeline = self.all.iter().find(sends);
         pipeline
             .map(|found| found.group.as_str())
@@ -471,7 +484,7 @@ impl Pipelines<'_> {
 
     /// Returns the consumers of a receiver's or connector's signal, across all groups.
     fn after_source(&self, id: &str, signal: &str) -> Vec<String> {
-        let from = |pipeline: &&Pipeline| {
+        let from = |pipeline: &&CollectorPipeline| {
             pipeline.signal == signal && pipeline.receivers.iter().any(|other| other == id)
         };
         self.all
@@ -481,14 +494,18 @@ impl Pipelines<'_> {
             .collect()
     }
 
-    fn find(&self, components: &'static [Component], id: &str) -> Option<&'static Component> {
+    fn find(
+        &self,
+        components: &'static [CollectorComponent],
+        id: &str,
+    ) -> Option<&'static CollectorComponent> {
         known(components, id).filter(|component| (self.exists)(component.component))
     }
 
     /// Returns the input of the processor at index `at`, or of the exporters after the last
     /// processor. Unsupported processors are skipped.
-    fn next_inputs(&self, pipeline: &Pipeline, at: usize) -> Vec<String> {
-        let input = |component: &Component, group: &str, id: &str| {
+    fn next_inputs(&self, pipeline: &CollectorPipeline, at: usize) -> Vec<String> {
+        let input = |component: &CollectorComponent, group: &str, id: &str| {
             format!("{}.{}.input", component.component, self.label(group, id))
         };
         let mut rest = pipeline.processors.iter().skip(at);
@@ -521,15 +538,15 @@ fn unique<'a>(ids: impl Iterator<Item = &'a String>) -> Vec<&'a String> {
     found
 }
 
-fn logging(root: &Node, body: &mut Body) {
+fn logging(root: &YamlNode, body: &mut BlockBody) {
     let telemetry = root
         .get("service")
         .and_then(|service| service.get("telemetry"));
     let Some(logs) = telemetry.and_then(|telemetry| telemetry.get("logs")) else {
         return;
     };
-    let mut logging = Body::default();
-    let variables = Variables::Collector;
+    let mut logging = BlockBody::default();
+    let variables = VariableSyntax::Collector;
     let level = logs.text_of("level");
     let word = level.to_ascii_lowercase();
     if variables.are_in(level) {
@@ -546,9 +563,9 @@ fn logging(root: &Node, body: &mut Body) {
 }
 
 /// Reports providers such as `${file:path}`, which only the Collector resolves.
-fn unknown_schemes(converter: &mut Converter, node: &Node) {
+fn unknown_schemes(converter: &mut Converter, node: &YamlNode) {
     match &node.content {
-        Content::Scalar { text, .. } => {
+        NodeContent::Scalar { text, .. } => {
             let schemes = text
                 .split("${")
                 .skip(1)
@@ -567,12 +584,12 @@ fn unknown_schemes(converter: &mut Converter, node: &Node) {
                 converter.report.error(node.line, message);
             }
         }
-        Content::List(elements) => {
+        NodeContent::List(elements) => {
             elements
                 .iter()
                 .for_each(|element| unknown_schemes(converter, element));
         }
-        Content::Map(entries) => {
+        NodeContent::Map(entries) => {
             entries
                 .iter()
                 .for_each(|entry| unknown_schemes(converter, &entry.value));

@@ -7,19 +7,19 @@ use std::collections::HashMap;
 
 use crate::{
     Exists,
-    body::{self, Body, quote},
-    report::{Level, Report},
-    scalar::{self, Variables},
-    yaml::{Content, Entry, Node},
+    body::{self, BlockBody, quote},
+    report::{ConversionReport, DiagnosticLevel},
+    scalar::{self, VariableSyntax},
+    yaml::{MapEntry, NodeContent, YamlNode},
 };
 
 /// A source key and its conversion.
 #[derive(Clone, Copy)]
-pub(crate) struct Field {
+pub(crate) struct FieldMapping {
     key: &'static str,
     /// The name of the argument or block, which defaults to the key.
     name: &'static str,
-    kind: Kind,
+    kind: FieldKind,
     /// The result's default, in source syntax. A value equal to it is omitted; with `None`, the
     /// value is always written.
     default: Option<&'static str>,
@@ -28,7 +28,7 @@ pub(crate) struct Field {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Kind {
+pub(crate) enum FieldKind {
     Text,
     /// A case-insensitive string, which is lowercased.
     Word,
@@ -49,21 +49,21 @@ pub(crate) enum Kind {
     /// Any value, converted verbatim.
     Any,
     /// A map that becomes a block.
-    Block(&'static [Field]),
+    Block(&'static [FieldMapping]),
     /// A block that is emitted whenever its key is present, even with a null value.
-    Section(&'static [Field]),
+    Section(&'static [FieldMapping]),
     /// More keys of the same map, which are grouped into a block.
-    Within(&'static [Field]),
+    Within(&'static [FieldMapping]),
     /// A map converted verbatim: scalars become arguments and nested maps become blocks.
     Same,
     /// A list of maps, each of which becomes a block.
-    Blocks(&'static [Field]),
+    Blocks(&'static [FieldMapping]),
     /// A nested map whose fields are flattened into the enclosing block.
-    Group(&'static [Field]),
+    Group(&'static [FieldMapping]),
     /// More keys of the same map.
-    Also(&'static [Field]),
+    Also(&'static [FieldMapping]),
     /// A function that receives the whole map.
-    Custom(fn(&mut Converter, &Node, &mut Body)),
+    Custom(fn(&mut Converter, &YamlNode, &mut BlockBody)),
     /// A key that other code converts.
     Elsewhere,
     /// An unsupported key, with an alternative. Reported as an error.
@@ -77,8 +77,8 @@ pub(crate) enum Kind {
     Moved(&'static str),
 }
 
-const fn field(key: &'static str, kind: Kind) -> Field {
-    Field {
+const fn field(key: &'static str, kind: FieldKind) -> FieldMapping {
+    FieldMapping {
         key,
         name: key,
         kind,
@@ -89,8 +89,8 @@ const fn field(key: &'static str, kind: Kind) -> Field {
 
 macro_rules! fields {
     ($($name:ident $kind:ident)*) => {
-        $(pub(crate) const fn $name(key: &'static str) -> Field {
-            field(key, Kind::$kind)
+        $(pub(crate) const fn $name(key: &'static str) -> FieldMapping {
+            field(key, FieldKind::$kind)
         })*
     };
 }
@@ -113,60 +113,60 @@ fields! {
     elsewhere Elsewhere
 }
 
-pub(crate) const fn block(key: &'static str, fields: &'static [Field]) -> Field {
-    field(key, Kind::Block(fields))
+pub(crate) const fn block(key: &'static str, fields: &'static [FieldMapping]) -> FieldMapping {
+    field(key, FieldKind::Block(fields))
 }
 
-pub(crate) const fn section(key: &'static str, fields: &'static [Field]) -> Field {
-    field(key, Kind::Section(fields))
+pub(crate) const fn section(key: &'static str, fields: &'static [FieldMapping]) -> FieldMapping {
+    field(key, FieldKind::Section(fields))
 }
 
-pub(crate) const fn within(block: &'static str, fields: &'static [Field]) -> Field {
-    field("", Kind::Within(fields)).named(block)
+pub(crate) const fn within(block: &'static str, fields: &'static [FieldMapping]) -> FieldMapping {
+    field("", FieldKind::Within(fields)).named(block)
 }
 
-pub(crate) const fn blocks(key: &'static str, fields: &'static [Field]) -> Field {
-    field(key, Kind::Blocks(fields))
+pub(crate) const fn blocks(key: &'static str, fields: &'static [FieldMapping]) -> FieldMapping {
+    field(key, FieldKind::Blocks(fields))
 }
 
-pub(crate) const fn group(key: &'static str, fields: &'static [Field]) -> Field {
-    field(key, Kind::Group(fields))
+pub(crate) const fn group(key: &'static str, fields: &'static [FieldMapping]) -> FieldMapping {
+    field(key, FieldKind::Group(fields))
 }
 
-pub(crate) const fn also(fields: &'static [Field]) -> Field {
-    field("", Kind::Also(fields))
+pub(crate) const fn also(fields: &'static [FieldMapping]) -> FieldMapping {
+    field("", FieldKind::Also(fields))
 }
 
 pub(crate) const fn custom(
     key: &'static str,
-    convert: fn(&mut Converter, &Node, &mut Body),
-) -> Field {
-    field(key, Kind::Custom(convert))
+    convert: fn(&mut Converter, &YamlNode, &mut BlockBody),
+) -> FieldMapping {
+    field(key, FieldKind::Custom(convert))
 }
 
-pub(crate) const fn unsupported(key: &'static str, alternative: &'static str) -> Field {
-    field(key, Kind::Unsupported(alternative))
+pub(crate) const fn unsupported(key: &'static str, alternative: &'static str) -> FieldMapping {
+    field(key, FieldKind::Unsupported(alternative))
 }
 
 pub(crate) const fn by_hand(
     key: &'static str,
     component: &'static str,
     alternative: &'static str,
-) -> Field {
-    field(key, Kind::ByHand(component, alternative))
+) -> FieldMapping {
+    field(key, FieldKind::ByHand(component, alternative))
 }
 
-pub(crate) const fn moved(key: &'static str, to: &'static str) -> Field {
-    field(key, Kind::Moved(to))
+pub(crate) const fn moved(key: &'static str, to: &'static str) -> FieldMapping {
+    field(key, FieldKind::Moved(to))
 }
 
-pub(crate) const fn ignored(key: &'static str, why: &'static str) -> Field {
-    field(key, Kind::Ignored(why))
+pub(crate) const fn ignored(key: &'static str, why: &'static str) -> FieldMapping {
+    field(key, FieldKind::Ignored(why))
 }
 
 // === impl Field ===
 
-impl Field {
+impl FieldMapping {
     pub(crate) const fn key(&self) -> &'static str {
         self.key
     }
@@ -197,8 +197,8 @@ impl Field {
 
 /// The state of a conversion.
 pub(crate) struct Converter {
-    pub(crate) report: Report,
-    pub(crate) variables: Variables,
+    pub(crate) report: ConversionReport,
+    pub(crate) variables: VariableSyntax,
     /// Expressions for the objects that the source refers to by name.
     pub(crate) references: HashMap<String, String>,
     /// Reports which components are available.
@@ -208,9 +208,9 @@ pub(crate) struct Converter {
 // === impl Converter ===
 
 impl Converter {
-    pub(crate) fn new(variables: Variables, exists: Exists) -> Self {
+    pub(crate) fn new(variables: VariableSyntax, exists: Exists) -> Self {
         Self {
-            report: Report::default(),
+            report: ConversionReport::default(),
             variables,
             references: HashMap::new(),
             exists,
@@ -218,7 +218,7 @@ impl Converter {
     }
 
     /// Whether a component is available. If not, reports an error with an alternative.
-    pub(crate) fn has(&mut self, component: &str, entry: &Entry, alternative: &str) -> bool {
+    pub(crate) fn has(&mut self, component: &str, entry: &MapEntry, alternative: &str) -> bool {
         let there = (self.exists)(component);
         if !there {
             let key = &entry.key;
@@ -232,7 +232,7 @@ impl Converter {
 
     /// Returns a value that determines the structure of the result. It is an error if it is a
     /// variable, whose value is not known during conversion.
-    pub(crate) fn constant<'a>(&mut self, map: &'a Node, key: &str) -> &'a str {
+    pub(crate) fn constant<'a>(&mut self, map: &'a YamlNode, key: &str) -> &'a str {
         let text = map.text_of(key);
         if let Some(value) = map.get(key).filter(|_| self.variables.are_in(text)) {
             let message = format!(
@@ -245,7 +245,7 @@ impl Converter {
     }
 
     /// Reports an error if `key` is set to anything but `value`, the only one that is supported.
-    pub(crate) fn require(&mut self, map: &Node, key: &str, value: &str, alternative: &str) {
+    pub(crate) fn require(&mut self, map: &YamlNode, key: &str, value: &str, alternative: &str) {
         if let Some(other) = map.get(key).filter(|it| it.text() != Some(value)) {
             let message = format!("`{key}` is converted only if it is `{value}`: {alternative}");
             self.report.error(other.line, message);
@@ -253,9 +253,9 @@ impl Converter {
     }
 
     /// Converts a map with a field table and reports unknown keys.
-    pub(crate) fn convert(&mut self, fields: &[Field], map: &Node) -> Body {
-        let mut body = Body::default();
-        if !matches!(map.content, Content::Map(_)) && !map.is_null() {
+    pub(crate) fn convert(&mut self, fields: &[FieldMapping], map: &YamlNode) -> BlockBody {
+        let mut body = BlockBody::default();
+        if !matches!(map.content, NodeContent::Map(_)) && !map.is_null() {
             self.report.error(map.line, "expected a map");
             return body;
         }
@@ -265,28 +265,28 @@ impl Converter {
     }
 
     /// Converts the keys in a field table and ignores the rest of the map.
-    pub(crate) fn part(&mut self, fields: &[Field], map: &Node) -> Body {
-        let mut body = Body::default();
+    pub(crate) fn part(&mut self, fields: &[FieldMapping], map: &YamlNode) -> BlockBody {
+        let mut body = BlockBody::default();
         self.fields(fields, map, &mut body);
         body
     }
 
-    fn fields(&mut self, fields: &[Field], map: &Node, body: &mut Body) {
+    fn fields(&mut self, fields: &[FieldMapping], map: &YamlNode, body: &mut BlockBody) {
         for field in fields {
             match field.kind {
-                Kind::Also(more) => {
+                FieldKind::Also(more) => {
                     self.fields(more, map, body);
                     continue;
                 }
-                Kind::Within(inner) => {
+                FieldKind::Within(inner) => {
                     let inner = self.part(inner, map);
                     body.block(field.name, inner);
                     continue;
                 }
                 _ => {}
             }
-            let counts = |entry: &&Entry| match field.kind {
-                Kind::Section(_) => true,
+            let counts = |entry: &&MapEntry| match field.kind {
+                FieldKind::Section(_) => true,
                 _ => !entry.value.is_null(),
             };
             let entry = map.entry(field.key).filter(counts);
@@ -294,11 +294,11 @@ impl Converter {
                 Some(entry) => self.entry(field, entry, map, body),
                 None if field.absent.is_empty() => {}
                 None => {
-                    if let Kind::Custom(convert) = field.kind {
+                    if let FieldKind::Custom(convert) = field.kind {
                         convert(self, map, body);
                         continue;
                     }
-                    let value = self.scalar(field.kind, field.absent, Variables::None);
+                    let value = self.scalar(field.kind, field.absent, VariableSyntax::None);
                     body.set(field.name, value.unwrap_or_default());
                 }
             }
@@ -306,7 +306,7 @@ impl Converter {
     }
 
     /// Reports the keys that no field covers.
-    fn unknown(&mut self, fields: &[Field], map: &Node) {
+    fn unknown(&mut self, fields: &[FieldMapping], map: &YamlNode) {
         let mut known = Vec::new();
         keys(fields, &mut known);
         for entry in map.entries() {
@@ -318,51 +318,60 @@ impl Converter {
         }
     }
 
-    fn entry(&mut self, field: &Field, entry: &Entry, map: &Node, body: &mut Body) {
+    fn entry(
+        &mut self,
+        field: &FieldMapping,
+        entry: &MapEntry,
+        map: &YamlNode,
+        body: &mut BlockBody,
+    ) {
         let value = &entry.value;
         match field.kind {
-            Kind::Block(fields) | Kind::Section(fields) => {
+            FieldKind::Block(fields) | FieldKind::Section(fields) => {
                 let inner = self.convert(fields, value);
                 body.block(field.name, inner);
             }
-            Kind::Blocks(fields) => {
+            FieldKind::Blocks(fields) => {
                 for element in value.elements() {
                     let inner = self.convert(fields, element);
                     body.block(field.name, inner);
                 }
             }
-            Kind::Group(fields) => {
+            FieldKind::Group(fields) => {
                 let inner = self.convert(fields, value);
                 body.append(inner);
             }
-            Kind::Custom(convert) => convert(self, map, body),
-            Kind::Same => {
+            FieldKind::Custom(convert) => convert(self, map, body),
+            FieldKind::Same => {
                 let inner = self.same(value);
                 body.block(field.name, inner);
             }
-            Kind::Elsewhere | Kind::Also(_) | Kind::Within(_) => {}
-            Kind::Unsupported(_) | Kind::ByHand(..) | Kind::Ignored(_) | Kind::Moved(_)
+            FieldKind::Elsewhere | FieldKind::Also(_) | FieldKind::Within(_) => {}
+            FieldKind::Unsupported(_)
+            | FieldKind::ByHand(..)
+            | FieldKind::Ignored(_)
+            | FieldKind::Moved(_)
                 if value.is_off() => {}
-            Kind::ByHand(component, alternative) => {
+            FieldKind::ByHand(component, alternative) => {
                 if self.has(component, entry, alternative) {
                     let key = &entry.key;
                     let message = format!("`{key}` is not converted: add a `{component}` manually");
                     self.report.error(entry.line, message);
                 }
             }
-            Kind::Unsupported(alternative) => {
+            FieldKind::Unsupported(alternative) => {
                 let message = format!("`{}` is not converted: {alternative}", entry.key);
                 self.report.error(entry.line, message);
             }
-            Kind::Ignored(why) => {
+            FieldKind::Ignored(why) => {
                 let message = format!("`{}` is ignored: {why}", entry.key);
-                self.report.add(Level::Info, entry.line, message);
+                self.report.add(DiagnosticLevel::Info, entry.line, message);
             }
-            Kind::Moved(to) => {
+            FieldKind::Moved(to) => {
                 let message = format!("`{}` is ignored: {to}", entry.key);
                 self.report.warn(entry.line, message);
             }
-            Kind::Commas => {
+            FieldKind::Commas => {
                 let text = value.text().unwrap_or_default();
                 if self.variables.are_in(text) {
                     let text = self.variables.expression(text);
@@ -372,10 +381,10 @@ impl Converter {
                     body.set(field.name, body::list(&texts));
                 }
             }
-            Kind::Ottl if value.elements().is_empty() => {}
-            Kind::Ottl => body.set(field.name, self.ottl(value.elements())),
-            Kind::Any => body.set(field.name, self.any(value)),
-            Kind::Texts | Kind::Map | Kind::TextsMap => {
+            FieldKind::Ottl if value.elements().is_empty() => {}
+            FieldKind::Ottl => body.set(field.name, self.ottl(value.elements())),
+            FieldKind::Any => body.set(field.name, self.any(value)),
+            FieldKind::Texts | FieldKind::Map | FieldKind::TextsMap => {
                 let expression = self.collection(field.kind, value);
                 if !matches!(expression.as_str(), "[]" | "{}") {
                     body.set(field.name, expression);
@@ -391,11 +400,11 @@ impl Converter {
         }
     }
 
-    fn same(&self, map: &Node) -> Body {
-        let mut body = Body::default();
+    fn same(&self, map: &YamlNode) -> BlockBody {
+        let mut body = BlockBody::default();
         for entry in map.entries() {
             match entry.value.content {
-                Content::Map(_) => body.block(&entry.key, self.same(&entry.value)),
+                NodeContent::Map(_) => body.block(&entry.key, self.same(&entry.value)),
                 _ => body.set(&entry.key, self.any(&entry.value)),
             }
         }
@@ -403,21 +412,21 @@ impl Converter {
     }
 
     /// Returns the expression for a field's default, which is omitted from the result.
-    fn default(&self, field: &Field) -> Option<String> {
+    fn default(&self, field: &FieldMapping) -> Option<String> {
         let nothing = match field.kind {
-            Kind::Bool => "false",
-            Kind::Text | Kind::Word => "",
+            FieldKind::Bool => "false",
+            FieldKind::Text | FieldKind::Word => "",
             _ => "0",
         };
         let default = match field.default? {
             "" => nothing,
             default => default,
         };
-        self.scalar(field.kind, default, Variables::None)
+        self.scalar(field.kind, default, VariableSyntax::None)
     }
 
     /// Converts a scalar to an expression, or reports a type error.
-    pub(crate) fn value(&mut self, kind: Kind, entry: &Entry) -> Option<String> {
+    pub(crate) fn value(&mut self, kind: FieldKind, entry: &MapEntry) -> Option<String> {
         let expression = entry
             .value
             .text()
@@ -429,26 +438,26 @@ impl Converter {
         expression
     }
 
-    fn scalar(&self, kind: Kind, text: &str, variables: Variables) -> Option<String> {
-        if matches!(kind, Kind::Text) || variables.are_in(text) {
+    fn scalar(&self, kind: FieldKind, text: &str, variables: VariableSyntax) -> Option<String> {
+        if matches!(kind, FieldKind::Text) || variables.are_in(text) {
             return Some(variables.expression(text));
         }
         let text = text.trim();
         match kind {
-            Kind::Word => Some(quote(&text.to_lowercase())),
-            Kind::Number => scalar::number(text),
-            Kind::Bool => scalar::boolean(text).map(|is| is.to_string()),
-            Kind::Duration => scalar::duration(text).map(|text| quote(&text)),
-            Kind::Bytes => size(text),
-            Kind::Mebibytes => size(&format!("{text}MiB")),
+            FieldKind::Word => Some(quote(&text.to_lowercase())),
+            FieldKind::Number => scalar::number(text),
+            FieldKind::Bool => scalar::boolean(text).map(|is| is.to_string()),
+            FieldKind::Duration => scalar::duration(text).map(|text| quote(&text)),
+            FieldKind::Bytes => size(text),
+            FieldKind::Mebibytes => size(&format!("{text}MiB")),
             _ => None,
         }
     }
 
     /// Converts a list or map of strings.
-    pub(crate) fn collection(&mut self, kind: Kind, value: &Node) -> String {
+    pub(crate) fn collection(&mut self, kind: FieldKind, value: &YamlNode) -> String {
         match (kind, &value.content) {
-            (Kind::Texts, _) => {
+            (FieldKind::Texts, _) => {
                 let texts: Vec<_> = value
                     .elements()
                     .iter()
@@ -456,16 +465,16 @@ impl Converter {
                     .collect();
                 body::list(&texts)
             }
-            (Kind::TextsMap, Content::Map(entries)) => {
+            (FieldKind::TextsMap, NodeContent::Map(entries)) => {
                 let lists = entries.iter().map(|entry| {
                     (
                         entry.key.clone(),
-                        self.collection(Kind::Texts, &entry.value),
+                        self.collection(FieldKind::Texts, &entry.value),
                     )
                 });
                 sorted_object(lists.collect())
             }
-            (_, Content::Map(entries)) => {
+            (_, NodeContent::Map(entries)) => {
                 let texts = entries
                     .iter()
                     .map(|entry| (entry.key.clone(), self.text(&entry.value)));
@@ -480,7 +489,10 @@ impl Converter {
 
     /// Converts OTTL statements to a list with one per line. They are raw strings where possible,
     /// because they are full of quotes and backslashes.
-    pub(crate) fn ottl<'a>(&mut self, statements: impl IntoIterator<Item = &'a Node>) -> String {
+    pub(crate) fn ottl<'a>(
+        &mut self,
+        statements: impl IntoIterator<Item = &'a YamlNode>,
+    ) -> String {
         let mut list = String::from("[\n");
         for statement in statements {
             let (expression, text) = (self.text(statement), statement.text().unwrap_or_default());
@@ -495,18 +507,18 @@ impl Converter {
     }
 
     /// Converts any scalar to a string expression. Null becomes an empty string.
-    pub(crate) fn text(&mut self, value: &Node) -> String {
-        if !matches!(value.content, Content::Scalar { .. }) {
+    pub(crate) fn text(&mut self, value: &YamlNode) -> String {
+        if !matches!(value.content, NodeContent::Scalar { .. }) {
             self.report.error(value.line, "expected a string");
         }
         self.variables.expression(value.text().unwrap_or_default())
     }
 
     /// Converts a value of any type.
-    pub(crate) fn any(&self, value: &Node) -> String {
+    pub(crate) fn any(&self, value: &YamlNode) -> String {
         match &value.content {
             _ if value.is_null() => "null".to_owned(),
-            Content::Scalar { text, plain } => {
+            NodeContent::Scalar { text, plain } => {
                 let typed = || match text.as_str() {
                     "true" | "false" => Some(text.clone()),
                     text => scalar::number(text),
@@ -514,11 +526,11 @@ impl Converter {
                 let typed = if *plain { typed() } else { None };
                 typed.unwrap_or_else(|| self.variables.expression(text))
             }
-            Content::List(elements) => {
+            NodeContent::List(elements) => {
                 let elements: Vec<_> = elements.iter().map(|element| self.any(element)).collect();
                 body::list(&elements)
             }
-            Content::Map(entries) => {
+            NodeContent::Map(entries) => {
                 let fields = entries
                     .iter()
                     .map(|entry| (entry.key.clone(), self.any(&entry.value)));
@@ -537,10 +549,10 @@ pub(crate) fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str
     }
 }
 
-fn keys(fields: &[Field], known: &mut Vec<&'static str>) {
+fn keys(fields: &[FieldMapping], known: &mut Vec<&'static str>) {
     for field in fields {
         match field.kind {
-            Kind::Also(more) | Kind::Within(more) => keys(more, known),
+            FieldKind::Also(more) | FieldKind::Within(more) => keys(more, known),
             _ => known.push(field.key),
         }
     }
@@ -559,7 +571,7 @@ pub(crate) fn sorted_object(mut fields: Vec<(String, String)>) -> String {
 
 // === impl Kind ===
 
-impl Kind {
+impl FieldKind {
     fn describe(self) -> &'static str {
         match self {
             Self::Number => "a number",

@@ -5,11 +5,22 @@ use std::ops::Range;
 use bytes::{Buf, Bytes};
 use kafka_protocol::records::{Compression, RecordBatchDecoder};
 
-use crate::compression::decompress;
+use crate::{BoxError, compression::decompress};
+
+/// A record batch cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BatchError {
+    #[error("invalid batch at offset {offset}: {source}")]
+    Invalid { offset: i64, source: BoxError },
+    #[error("record formats before Kafka 0.11 are not supported")]
+    OldFormat,
+    #[error("batch is shorter than its header")]
+    Truncated,
+}
 
 /// A consumed record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Record {
+pub struct ConsumedRecord {
     /// The offset in its partition.
     pub offset: i64,
     /// Unix milliseconds: the creation time or the log append time, depending on the topic.
@@ -24,9 +35,9 @@ pub struct Record {
 
 /// The records fetched from one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Read {
+pub struct FetchedRecords {
     /// The records from the requested offset on.
-    pub records: Vec<Record>,
+    pub records: Vec<ConsumedRecord>,
     /// The next offset to fetch.
     pub next: i64,
 }
@@ -56,8 +67,8 @@ const LOG_APPEND_TIME: i16 = 1 << 3;
 ///
 /// # Errors
 /// If a batch is corrupt or in an unsupported format.
-pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<Read, String> {
-    let mut read = Read {
+pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<FetchedRecords, BatchError> {
+    let mut read = FetchedRecords {
         records: Vec::new(),
         next: from,
     };
@@ -69,15 +80,17 @@ pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<Read, String> {
         let inflate =
             |compressed: &mut Bytes, codec: Compression| Ok(decompress(compressed, codec)?);
         let decoded = RecordBatchDecoder::decode_with_custom_compression(&mut batch, Some(inflate));
-        let decoded =
-            decoded.map_err(|error| format!("invalid batch at offset {first}: {error}"))?;
+        let decoded = decoded.map_err(|error| BatchError::Invalid {
+            offset: first,
+            source: error.into(),
+        })?;
         let wanted = decoded.records.into_iter();
         let wanted = wanted.filter(|record| record.offset >= from && !record.control);
         read.records.extend(wanted.map(|record| {
             let headers = record.headers.into_iter();
             let headers =
                 headers.map(|(name, value)| (name.to_string(), value.unwrap_or_default()));
-            Record {
+            ConsumedRecord {
                 offset: record.offset,
                 timestamp: time.unwrap_or(record.timestamp),
                 key: record.key,
@@ -91,17 +104,17 @@ pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<Read, String> {
     Ok(read)
 }
 
-fn next_batch(bytes: &mut Bytes) -> Result<Option<Bytes>, String> {
+fn next_batch(bytes: &mut Bytes) -> Result<Option<Bytes>, BatchError> {
     if bytes.len() <= VERSION {
         return Ok(None);
     }
     if bytes[VERSION] < 2 {
-        return Err("record formats before Kafka 0.11 are not supported".to_owned());
+        return Err(BatchError::OldFormat);
     }
     let length = usize::try_from(bytes.slice(LENGTH).get_i32()).unwrap_or_default();
     let whole = LENGTH.end.saturating_add(length);
     if whole < HEAD_BYTES {
-        return Err("batch is shorter than its header".to_owned());
+        return Err(BatchError::Truncated);
     }
     Ok((bytes.len() >= whole).then(|| bytes.split_to(whole)))
 }

@@ -40,27 +40,27 @@ use tokio::{
 
 use crate::{
     boxed,
-    cluster::{Partition, lock, topic_name},
-    compression::Method,
-    producer::{Message, batch},
+    cluster::{PartitionId, lock, topic_name},
+    compression::CompressionMethod,
+    producer::{ProducerMessage, batch},
     records,
 };
 
 /// A broker that listens on loopback until it is dropped.
 #[derive(Debug)]
-pub struct Broker {
+pub struct MockBroker {
     address: SocketAddr,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<BrokerState>>,
     task: JoinHandle<()>,
 }
 
 /// The broker's state.
 #[derive(Debug, Default)]
-struct State {
+struct BrokerState {
     /// The batches of each partition, as produced.
     topics: BTreeMap<Arc<str>, Vec<Vec<Bytes>>>,
     /// The committed offsets of the only group.
-    committed: HashMap<Partition, i64>,
+    committed: HashMap<PartitionId, i64>,
     member: Option<(StrBytes, Bytes)>,
     assignment: Bytes,
     /// The required credentials, if any.
@@ -71,7 +71,7 @@ struct State {
     rebalances: bool,
 }
 
-impl Broker {
+impl MockBroker {
     /// Starts a broker with these topics and partition counts.
     ///
     /// # Panics
@@ -83,9 +83,9 @@ impl Broker {
         let address = listener.local_addr().expect("a listener has an address");
         let topics = topics.iter();
         let topics = topics.map(|(name, count)| (Arc::from(*name), vec![Vec::new(); *count]));
-        let state = Arc::new(Mutex::new(State {
+        let state = Arc::new(Mutex::new(BrokerState {
             topics: topics.collect(),
-            ..State::default()
+            ..BrokerState::default()
         }));
         let served = state.clone();
         let task = tokio::spawn(async move {
@@ -116,27 +116,28 @@ impl Broker {
     /// # Panics
     /// If the partition does not exist.
     pub fn write(&self, topic: &str, number: i32, values: &[&str]) {
-        let messages = values.iter().map(|value| Message {
+        let messages = values.iter().map(|value| ProducerMessage {
             key: None,
             value: Bytes::copy_from_slice(value.as_bytes()),
             headers: Vec::new(),
         });
-        let messages: Vec<Message> = messages.collect();
-        let batch = batch(&messages, Method::default()).expect("failed to encode records");
+        let messages: Vec<ProducerMessage> = messages.collect();
+        let batch =
+            batch(&messages, CompressionMethod::default()).expect("failed to encode records");
         lock(&self.state).keep(&partition(topic, number), &batch);
     }
 
     /// Returns the committed offset of a partition.
     pub fn committed(&self, topic: &str, number: i32) -> Option<i64> {
         let topic = topic.into();
-        let partition = Partition { topic, number };
+        let partition = PartitionId { topic, number };
         lock(&self.state).committed.get(&partition).copied()
     }
 
     /// Sets the committed offset of a partition.
     pub fn commit(&self, topic: &str, number: i32, offset: i64) {
         let topic = topic.into();
-        let partition = Partition { topic, number };
+        let partition = PartitionId { topic, number };
         lock(&self.state).committed.insert(partition, offset);
     }
 
@@ -170,13 +171,13 @@ impl Broker {
     }
 }
 
-impl Drop for Broker {
+impl Drop for MockBroker {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>, address: SocketAddr) {
+async fn serve(mut stream: TcpStream, state: Arc<Mutex<BrokerState>>, address: SocketAddr) {
     let mut is_known = lock(&state).user.is_none();
     while let Ok(length) = stream.read_u32().await {
         let mut request = vec![0; length as usize];
@@ -218,7 +219,7 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>, address: SocketA
 /// Writes the response and returns whether there is one.
 async fn respond(
     asked: RequestKind,
-    state: &Mutex<State>,
+    state: &Mutex<BrokerState>,
     address: SocketAddr,
     is_known: bool,
     version: i16,
@@ -457,25 +458,25 @@ async fn respond(
     true
 }
 
-fn partition(topic: &str, number: i32) -> Partition {
+fn partition(topic: &str, number: i32) -> PartitionId {
     let topic = topic.into();
-    Partition { topic, number }
+    PartitionId { topic, number }
 }
 
-impl State {
-    fn batches(&self, partition: &Partition) -> &[Bytes] {
+impl BrokerState {
+    fn batches(&self, partition: &PartitionId) -> &[Bytes] {
         let number = usize::try_from(partition.number).unwrap_or(usize::MAX);
         let partitions = self.topics.get(&partition.topic);
         let batches = partitions.and_then(|partitions| partitions.get(number));
         batches.map_or(&[], Vec::as_slice)
     }
 
-    fn end(&self, partition: &Partition) -> i64 {
+    fn end(&self, partition: &PartitionId) -> i64 {
         self.batches(partition).last().map_or(0, end_of)
     }
 
     /// Returns the batches from the one that contains `offset` on.
-    fn from(&self, partition: &Partition, offset: i64) -> Bytes {
+    fn from(&self, partition: &PartitionId, offset: i64) -> Bytes {
         let batches = self.batches(partition).iter();
         let wanted = batches.filter(|batch| end_of(batch) > offset);
         wanted.cloned().collect::<Vec<Bytes>>().concat().into()
@@ -500,7 +501,7 @@ impl State {
         }
     }
 
-    fn keep(&mut self, partition: &Partition, batch: &[u8]) {
+    fn keep(&mut self, partition: &PartitionId, batch: &[u8]) {
         let end = self.end(partition);
         let mut batch = BytesMut::from(batch);
         batch[..8].copy_from_slice(&end.to_be_bytes());

@@ -22,19 +22,19 @@ pub(crate) enum Value<'v> {
     Text(Cow<'v, str>),
     Bytes(Cow<'v, [u8]>),
     List(Vec<Self>),
-    Map(Map<'v>),
+    Map(OrderedMap<'v>),
     Time(Time),
     /// A duration in nanoseconds.
     Duration(i64),
     /// A trace, span or profile ID.
-    Id(Id),
+    Id(IdKind),
     /// Opaque encoded messages that can only be counted and assigned.
     Messages(&'static str, Vec<Cow<'v, [u8]>>),
 }
 
 /// A map in insertion order. Lookups are linear; use [`MapBuilder`] for many of them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Map<'v>(pub(crate) Vec<(Cow<'v, str>, Value<'v>)>);
+pub(crate) struct OrderedMap<'v>(pub(crate) Vec<(Cow<'v, str>, Value<'v>)>);
 
 /// A point in time and its time zone.
 #[derive(Clone, Debug)]
@@ -44,13 +44,13 @@ pub(crate) struct Time {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Id {
+pub(crate) enum IdKind {
     Trace([u8; 16]),
     Span([u8; 8]),
     Profile([u8; 16]),
 }
 
-impl Id {
+impl IdKind {
     pub(crate) fn bytes(&self) -> &[u8] {
         match self {
             Self::Trace(bytes) | Self::Profile(bytes) => bytes,
@@ -73,7 +73,7 @@ impl Time {
     }
 }
 
-impl<'v> Map<'v> {
+impl<'v> OrderedMap<'v> {
     pub(crate) fn get(&self, key: &str) -> Option<&Value<'v>> {
         self.0
             .iter()
@@ -97,22 +97,26 @@ impl<'v> Map<'v> {
         }
     }
 
-    pub(crate) fn into_owned(self) -> Map<'static> {
+    pub(crate) fn into_owned(self) -> OrderedMap<'static> {
         let entries = self.0.into_iter();
-        Map(entries
-            .map(|(key, value)| (Cow::Owned(key.into_owned()), value.into_owned()))
-            .collect())
+        OrderedMap(
+            entries
+                .map(|(key, value)| (Cow::Owned(key.into_owned()), value.into_owned()))
+                .collect(),
+        )
     }
 
-    pub(crate) fn borrowed(&self) -> Map<'_> {
+    pub(crate) fn borrowed(&self) -> OrderedMap<'_> {
         let entries = self.0.iter();
-        Map(entries
-            .map(|(key, value)| (Cow::Borrowed(&**key), value.borrowed()))
-            .collect())
+        OrderedMap(
+            entries
+                .map(|(key, value)| (Cow::Borrowed(&**key), value.borrowed()))
+                .collect(),
+        )
     }
 }
 
-impl<'v, K: Into<Cow<'v, str>>, V: Into<Value<'v>>> FromIterator<(K, V)> for Map<'v> {
+impl<'v, K: Into<Cow<'v, str>>, V: Into<Value<'v>>> FromIterator<(K, V)> for OrderedMap<'v> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut map = MapBuilder::default();
         for (key, value) in entries {
@@ -136,9 +140,9 @@ impl<'v> Value<'v> {
             Self::Map(_) => "pcommon.Map",
             Self::Time(_) => "time.Time",
             Self::Duration(_) => "time.Duration",
-            Self::Id(Id::Trace(_)) => "pcommon.TraceID",
-            Self::Id(Id::Span(_)) => "pcommon.SpanID",
-            Self::Id(Id::Profile(_)) => "pprofile.ProfileID",
+            Self::Id(IdKind::Trace(_)) => "pcommon.TraceID",
+            Self::Id(IdKind::Span(_)) => "pcommon.SpanID",
+            Self::Id(IdKind::Profile(_)) => "pprofile.ProfileID",
             Self::Messages(name, _) => name,
         }
     }
@@ -222,8 +226,8 @@ impl<'v> From<Cow<'v, str>> for Value<'v> {
     }
 }
 
-impl<'v> From<Map<'v>> for Value<'v> {
-    fn from(map: Map<'v>) -> Self {
+impl<'v> From<OrderedMap<'v>> for Value<'v> {
+    fn from(map: OrderedMap<'v>) -> Self {
         Self::Map(map)
     }
 }

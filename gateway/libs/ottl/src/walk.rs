@@ -5,20 +5,24 @@ use std::borrow::Cow;
 use protos::{Fields, MetricKind, Signal, write};
 
 use crate::EvalError;
-use crate::context::{Client, Context, Frame, Level, data_of};
-use crate::output::Output;
-use crate::record::Record;
-use crate::value::{LINEAR_SEARCH_MAX, Map};
+use crate::context::{ClientInfo, ContextFrame, ContextLevel, EvalContext, data_of};
+use crate::output::OutputWriter;
+use crate::record::EncodedRecord;
+use crate::value::{LINEAR_SEARCH_MAX, OrderedMap};
 
-pub(crate) trait Visitor {
+pub(crate) trait ItemVisitor {
     /// Whether to visit items of this context.
-    fn wants(&self, level: Level) -> bool;
+    fn wants(&self, level: ContextLevel) -> bool;
 
     /// Whether the visitor drops items. If so, parents that become empty are dropped too.
     fn drops(&self) -> bool;
 
     /// Visits the current item and returns whether to keep it.
-    fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, EvalError>;
+    fn visit(
+        &mut self,
+        level: ContextLevel,
+        context: &mut EvalContext<'_>,
+    ) -> Result<bool, EvalError>;
 }
 
 /// Field numbers of a request's resource entries, and of the resource or scope within an entry.
@@ -36,7 +40,7 @@ const ADDABLE_PER_METRIC: usize = 16;
 
 /// The result of visiting a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
+enum VisitOutcome {
     Same,
     Changed,
     Gone,
@@ -44,7 +48,7 @@ enum Outcome {
 
 /// How the resource or scope message of an entry is encoded.
 #[derive(Clone, Copy, Debug)]
-enum Identity<'a> {
+enum EntryEncoding<'a> {
     Absent,
     /// As this single field.
     Whole(&'a [u8]),
@@ -52,11 +56,11 @@ enum Identity<'a> {
     Parts,
 }
 
-struct Walk<'a, 'v> {
+struct RequestWalker<'a, 'v> {
     signal: Signal,
-    output: Output<'a>,
-    context: Context<'a>,
-    visitor: &'v mut dyn Visitor,
+    output: OutputWriter<'a>,
+    context: EvalContext<'a>,
+    visitor: &'v mut dyn ItemVisitor,
 }
 
 /// Passes the items of a request to `visitor`, and returns the new request if anything changed. The
@@ -64,21 +68,21 @@ struct Walk<'a, 'v> {
 pub(crate) fn walk<'a>(
     signal: Signal,
     body: &'a [u8],
-    client: &'a Client,
-    visitor: &mut dyn Visitor,
+    client: &'a ClientInfo,
+    visitor: &mut dyn ItemVisitor,
 ) -> Result<Option<Vec<u8>>, EvalError> {
-    let mut walk = Walk {
+    let mut walk = RequestWalker {
         signal,
-        output: Output::new(body),
-        context: Context::new(client),
+        output: OutputWriter::new(body),
+        context: EvalContext::new(client),
         visitor,
     };
     let mut is_changed = false;
     for field in Fields::new(body) {
         match field.value.bytes() {
             Some(content) if field.number == RESOURCES => {
-                let outcome = walk.group(Level::Resource, field.raw, content)?;
-                is_changed |= outcome != Outcome::Same;
+                let outcome = walk.group(ContextLevel::Resource, field.raw, content)?;
+                is_changed |= outcome != VisitOutcome::Same;
             }
             _ => walk.output.keep(field.raw),
         }
@@ -86,33 +90,45 @@ pub(crate) fn walk<'a>(
     Ok(is_changed.then(|| walk.output.finish()))
 }
 
-impl<'a> Walk<'a, '_> {
-    fn visit(&mut self, level: Level) -> Result<bool, EvalError> {
+impl<'a> RequestWalker<'a, '_> {
+    fn visit(&mut self, level: ContextLevel) -> Result<bool, EvalError> {
         if !self.visitor.wants(level) {
             return Ok(true);
         }
-        self.context.cache = Map::default();
+        self.context.cache = OrderedMap::default();
         self.visitor.visit(level, &mut self.context)
     }
 
     /// Visits a resource and its scopes, or a scope and its items.
-    fn group(&mut self, level: Level, raw: &[u8], content: &'a [u8]) -> Result<Outcome, EvalError> {
-        let is_resource = level == Level::Resource;
+    fn group(
+        &mut self,
+        level: ContextLevel,
+        raw: &[u8],
+        content: &'a [u8],
+    ) -> Result<VisitOutcome, EvalError> {
+        let is_resource = level == ContextLevel::Resource;
         let (number, entry, inner) = if is_resource {
-            (RESOURCES, Frame::ResourceEntry, Frame::Resource)
+            (
+                RESOURCES,
+                ContextFrame::ResourceEntry,
+                ContextFrame::Resource,
+            )
         } else {
-            (INNER, Frame::ScopeEntry, Frame::Scope)
+            (INNER, ContextFrame::ScopeEntry, ContextFrame::Scope)
         };
         let identity = self.enter(content, entry, inner);
         if !self.visit(level)? {
-            return Ok(Outcome::Gone);
+            return Ok(VisitOutcome::Gone);
         }
-        let wants = |level: &Level| self.visitor.wants(*level);
-        let goes_on = Level::ALL.iter().filter(|below| **below > level).any(wants);
+        let wants = |level: &ContextLevel| self.visitor.wants(*level);
+        let goes_on = ContextLevel::ALL
+            .iter()
+            .filter(|below| **below > level)
+            .any(wants);
         self.output.open(number, content.len());
         match (identity, self.context.frame(inner)) {
-            (Identity::Absent, inner) if !inner.is_changed() => {}
-            (Identity::Whole(raw), inner) if !inner.is_changed() => self.output.keep(raw),
+            (EntryEncoding::Absent, inner) if !inner.is_changed() => {}
+            (EntryEncoding::Whole(raw), inner) if !inner.is_changed() => self.output.keep(raw),
             (_, inner) => self
                 .output
                 .add(|out| write::bytes(out, IDENTITY, &inner.encoded())),
@@ -123,16 +139,16 @@ impl<'a> Walk<'a, '_> {
             let Some(part) = field.value.bytes() else {
                 continue;
             };
-            let outcome = match goes_on {
-                true if is_resource => self.group(Level::Scope, field.raw, part)?,
-                true => self.item(Some(field.raw), Cow::Borrowed(part))?,
-                false => {
-                    self.output.keep(field.raw);
-                    Outcome::Same
-                }
+            let outcome = if !goes_on {
+                self.output.keep(field.raw);
+                VisitOutcome::Same
+            } else if is_resource {
+                self.group(ContextLevel::Scope, field.raw, part)?
+            } else {
+                self.item(Some(field.raw), Cow::Borrowed(part))?
             };
-            is_changed |= outcome != Outcome::Same;
-            left += usize::from(outcome != Outcome::Gone);
+            is_changed |= outcome != VisitOutcome::Same;
+            left += usize::from(outcome != VisitOutcome::Gone);
         }
         while let Some(metric) = self.context.added.pop_front() {
             self.item(None, Cow::Owned(metric))?;
@@ -140,13 +156,13 @@ impl<'a> Walk<'a, '_> {
         }
         if self.visitor.drops() && left == 0 {
             self.output.abandon();
-            return Ok(Outcome::Gone);
+            return Ok(VisitOutcome::Gone);
         }
         let (entry, inner) = (self.context.frame(entry), self.context.frame(inner));
         if !is_changed && !entry.is_changed() && !inner.is_changed() {
             self.output.abandon();
             self.output.keep(raw);
-            return Ok(Outcome::Same);
+            return Ok(VisitOutcome::Same);
         }
         if entry.is_changed() {
             self.output.add(|out| entry.encode(out, |_| true))
@@ -160,24 +176,29 @@ impl<'a> Walk<'a, '_> {
             first
         });
         self.output.close(first.as_deref());
-        Ok(Outcome::Changed)
+        Ok(VisitOutcome::Changed)
     }
 
     /// Loads a resource or scope entry into the context.
-    fn enter(&mut self, content: &'a [u8], entry: Frame, inner: Frame) -> Identity<'a> {
-        let mut found = Identity::Absent;
+    fn enter(
+        &mut self,
+        content: &'a [u8],
+        entry: ContextFrame,
+        inner: ContextFrame,
+    ) -> EntryEncoding<'a> {
+        let mut found = EntryEncoding::Absent;
         let mut identity = Cow::default();
-        *self.context.frame_mut(entry) = Record::frame(content, |field| {
+        *self.context.frame_mut(entry) = EncodedRecord::frame(content, |field| {
             if field.number == IDENTITY
                 && let Some(bytes) = field.value.bytes()
             {
                 // Protobuf merges repeated occurrences of a message field.
                 found = match found {
-                    Identity::Absent => Identity::Whole(field.raw),
-                    _ => Identity::Parts,
+                    EntryEncoding::Absent => EntryEncoding::Whole(field.raw),
+                    _ => EntryEncoding::Parts,
                 };
                 match found {
-                    Identity::Whole(_) => identity = Cow::Borrowed(bytes),
+                    EntryEncoding::Whole(_) => identity = Cow::Borrowed(bytes),
                     _ => identity.to_mut().extend_from_slice(bytes),
                 }
             }
@@ -189,39 +210,43 @@ impl<'a> Walk<'a, '_> {
     }
 
     /// Visits a log record, span or metric. `raw` is `None` for a metric that a statement added.
-    fn item(&mut self, raw: Option<&[u8]>, content: Cow<'a, [u8]>) -> Result<Outcome, EvalError> {
+    fn item(
+        &mut self,
+        raw: Option<&[u8]>,
+        content: Cow<'a, [u8]>,
+    ) -> Result<VisitOutcome, EvalError> {
         let level = match self.signal {
-            Signal::Logs => Level::Log,
-            Signal::Traces => Level::Span,
-            Signal::Metrics => Level::Metric,
+            Signal::Logs => ContextLevel::Log,
+            Signal::Traces => ContextLevel::Span,
+            Signal::Metrics => ContextLevel::Metric,
         };
-        if level == Level::Metric {
+        if level == ContextLevel::Metric {
             self.context.addable += raw.map_or(0, |_| ADDABLE_PER_METRIC);
             let data = data_of(&content);
             self.context.kind = data.as_ref().map(|(kind, _)| *kind);
             let data = data.map_or_else(Cow::default, |(_, data)| data);
-            self.context.frame_mut(Frame::Data).reset(data);
+            self.context.frame_mut(ContextFrame::Data).reset(data);
         }
-        self.context.frame_mut(Frame::Item).reset(content);
+        self.context.frame_mut(ContextFrame::Item).reset(content);
         let stays = self.visit(level)?
             && match level {
-                Level::Span => self.events()?,
-                Level::Metric => self.points()?,
+                ContextLevel::Span => self.events()?,
+                ContextLevel::Metric => self.points()?,
                 _ => true,
             };
         if !stays {
-            return Ok(Outcome::Gone);
+            return Ok(VisitOutcome::Gone);
         }
         let context = &self.context;
-        let item = context.frame(Frame::Item);
-        let is_changed =
-            item.is_changed() || level == Level::Metric && context.frame(Frame::Data).is_changed();
+        let item = context.frame(ContextFrame::Item);
+        let is_changed = item.is_changed()
+            || level == ContextLevel::Metric && context.frame(ContextFrame::Data).is_changed();
         match raw {
             Some(raw) if !is_changed => {
                 self.output.keep(raw);
-                return Ok(Outcome::Same);
+                return Ok(VisitOutcome::Same);
             }
-            _ if level == Level::Metric => self.output.add(|out| {
+            _ if level == ContextLevel::Metric => self.output.add(|out| {
                 let mut metric = Vec::new();
                 context.write_metric(&mut metric);
                 write::bytes(out, INNER, &metric);
@@ -232,13 +257,18 @@ impl<'a> Walk<'a, '_> {
                 item.encode(out, |_| true);
             }),
         }
-        Ok(Outcome::Changed)
+        Ok(VisitOutcome::Changed)
     }
 
     /// Visits the events of the current span. The span is kept even if all events are dropped.
     fn events(&mut self) -> Result<bool, EvalError> {
-        if self.visitor.wants(Level::SpanEvent) {
-            self.parts(Frame::Item, EVENTS, Frame::Part, Level::SpanEvent)?;
+        if self.visitor.wants(ContextLevel::SpanEvent) {
+            self.parts(
+                ContextFrame::Item,
+                EVENTS,
+                ContextFrame::Part,
+                ContextLevel::SpanEvent,
+            )?;
         }
         Ok(true)
     }
@@ -246,20 +276,27 @@ impl<'a> Walk<'a, '_> {
     /// Visits the data points of the current metric.
     fn points(&mut self) -> Result<bool, EvalError> {
         let wants = |level| self.visitor.wants(level);
-        if self.context.kind.is_none() || !wants(Level::DataPoint) && !wants(Level::Exemplar) {
+        if self.context.kind.is_none()
+            || !wants(ContextLevel::DataPoint) && !wants(ContextLevel::Exemplar)
+        {
             return Ok(true);
         }
-        let left = self.parts(Frame::Data, POINTS, Frame::Part, Level::DataPoint)?;
+        let left = self.parts(
+            ContextFrame::Data,
+            POINTS,
+            ContextFrame::Part,
+            ContextLevel::DataPoint,
+        )?;
         Ok(left > 0 || !self.visitor.drops())
     }
 
     /// Visits the elements of a repeated field and returns how many remain.
     fn parts(
         &mut self,
-        whole: Frame,
+        whole: ContextFrame,
         number: u32,
-        part: Frame,
-        level: Level,
+        part: ContextFrame,
+        level: ContextLevel,
     ) -> Result<usize, EvalError> {
         let messages = self.context.frame(whole).taken(number);
         if messages.len() > LINEAR_SEARCH_MAX {
@@ -269,7 +306,7 @@ impl<'a> Walk<'a, '_> {
         let mut changes = Vec::new();
         for (index, message) in messages.into_iter().enumerate() {
             self.context.frame_mut(part).reset(message);
-            if level == Level::SpanEvent {
+            if level == ContextLevel::SpanEvent {
                 self.context.index = Some(index as i64);
             }
             if !self.visit(level)? {
@@ -277,11 +314,16 @@ impl<'a> Walk<'a, '_> {
                 changes.push((index, None));
                 continue;
             }
-            if level == Level::DataPoint
-                && self.visitor.wants(Level::Exemplar)
+            if level == ContextLevel::DataPoint
+                && self.visitor.wants(ContextLevel::Exemplar)
                 && let Some(exemplars) = self.context.kind.and_then(exemplars_of)
             {
-                self.parts(Frame::Part, exemplars, Frame::Exemplar, Level::Exemplar)?;
+                self.parts(
+                    ContextFrame::Part,
+                    exemplars,
+                    ContextFrame::Exemplar,
+                    ContextLevel::Exemplar,
+                )?;
             }
             let record = self.context.frame(part);
             if record.is_changed() {

@@ -8,11 +8,11 @@ use std::{
 use bzip2::read::MultiBzDecoder;
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 
-use crate::{Disk, place};
+use crate::{FileSystem, position};
 
 /// A compression format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum ArchiveFormat {
     /// RFC 1952.
     Gzip,
     /// RFC 1950.
@@ -43,7 +43,7 @@ const UNSUPPORTED_MAGIC: [&[u8]; 10] = [
 /// Chunk size for skipping decompressed data.
 const SKIP_BYTES: usize = 64 << 10;
 
-impl Format {
+impl ArchiveFormat {
     /// Returns the format that a file extension indicates.
     pub(crate) fn of_extension(extension: &str) -> Option<Self> {
         match extension {
@@ -75,7 +75,7 @@ impl Format {
 }
 
 /// The contents of an open file, decompressed if necessary.
-pub(crate) struct Contents<D: Disk> {
+pub(crate) struct FileContents<D: FileSystem> {
     disk: Arc<D>,
     file: Arc<D::File>,
     decompressor: Option<Decompressor>,
@@ -83,7 +83,7 @@ pub(crate) struct Contents<D: Disk> {
 
 /// The state of a decompressor, which can only read forward from the start.
 struct Decompressor {
-    format: Format,
+    format: ArchiveFormat,
     reader: Option<Box<dyn Read + Send>>,
     /// Number of decompressed bytes read so far.
     offset: u64,
@@ -92,15 +92,15 @@ struct Decompressor {
 }
 
 /// The bytes that identify a file's contents up to a position.
-pub(crate) struct Fingerprint {
+pub(crate) struct FileFingerprint {
     pub(crate) head: Vec<u8>,
     pub(crate) tail: Vec<u8>,
     /// [`crate::ReadPosition::line`].
     pub(crate) line: u64,
 }
 
-impl<D: Disk> Contents<D> {
-    pub(crate) fn new(disk: Arc<D>, file: D::File, format: Option<Format>) -> Self {
+impl<D: FileSystem> FileContents<D> {
+    pub(crate) fn new(disk: Arc<D>, file: D::File, format: Option<ArchiveFormat>) -> Self {
         let decompressor = format.map(|format| Decompressor {
             format,
             reader: None,
@@ -163,9 +163,9 @@ impl<D: Disk> Contents<D> {
     ///
     /// # Errors
     /// If reading or decompressing fails.
-    pub(crate) fn around(&mut self, offset: u64) -> io::Result<Option<Fingerprint>> {
-        let (head, tail) = place::lengths(offset);
-        let around = Fingerprint {
+    pub(crate) fn around(&mut self, offset: u64) -> io::Result<Option<FileFingerprint>> {
+        let (head, tail) = position::lengths(offset);
+        let around = FileFingerprint {
             head: self.read(0, head)?,
             tail: self.read(offset - tail as u64, tail)?,
             line: 0,
@@ -183,7 +183,7 @@ impl<D: Disk> Contents<D> {
 }
 
 impl Decompressor {
-    fn read<D: Disk>(
+    fn read<D: FileSystem>(
         &mut self,
         disk: &Arc<D>,
         file: &Arc<D::File>,
@@ -191,7 +191,7 @@ impl Decompressor {
         into: &mut [u8],
     ) -> io::Result<usize> {
         if self.reader.is_none() || self.offset > offset {
-            let file = Stream {
+            let file = FileStream {
                 disk: disk.clone(),
                 file: file.clone(),
                 offset: 0,
@@ -199,11 +199,11 @@ impl Decompressor {
             self.offset = 0;
             self.is_whole = false;
             self.reader = Some(match self.format {
-                Format::Gzip => Box::new(MultiGzDecoder::new(file)),
-                Format::Zlib => Box::new(ZlibDecoder::new(file)),
-                Format::Bzip2 => Box::new(MultiBzDecoder::new(file)),
-                Format::Zstandard => Box::new(zstd::Decoder::new(file)?),
-                Format::Other => {
+                ArchiveFormat::Gzip => Box::new(MultiGzDecoder::new(file)),
+                ArchiveFormat::Zlib => Box::new(ZlibDecoder::new(file)),
+                ArchiveFormat::Bzip2 => Box::new(MultiBzDecoder::new(file)),
+                ArchiveFormat::Zstandard => Box::new(zstd::Decoder::new(file)?),
+                ArchiveFormat::Other => {
                     let why = "unsupported compression format";
                     return Err(io::Error::new(ErrorKind::Unsupported, why));
                 }
@@ -264,13 +264,13 @@ fn fill(
 }
 
 /// A sequential reader over a file.
-struct Stream<D: Disk> {
+struct FileStream<D: FileSystem> {
     disk: Arc<D>,
     file: Arc<D::File>,
     offset: u64,
 }
 
-impl<D: Disk> Read for Stream<D> {
+impl<D: FileSystem> Read for FileStream<D> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let count = self.disk.read(&self.file, self.offset, into)?;
         self.offset += count as u64;

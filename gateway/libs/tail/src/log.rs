@@ -12,9 +12,9 @@ use std::{
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 
 use crate::{
-    Disk, FileRegistry, Format, ReadPosition, Stat,
-    archive::Contents,
-    log_file::{LogFile, Progress},
+    ArchiveFormat, FileRegistry, FileStat, FileSystem, ReadPosition,
+    archive::FileContents,
+    log_file::{LogFile, ReadProgress},
 };
 
 /// Maximum number of files that one call advances through, so that other logs get their turn.
@@ -28,11 +28,11 @@ const LATE_MAX: usize = 2;
 
 /// Options for reading logs.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub struct TailOptions {
     /// The encoding of files without a byte order mark.
     pub encoding: &'static Encoding,
     /// The compression format of the tailed files, if any.
-    pub format: Option<Format>,
+    pub format: Option<ArchiveFormat>,
     /// How long to wait before reading a new file.
     pub initial_delay: Duration,
     /// How long after the last write to emit an unterminated line. `None` waits for the newline.
@@ -44,7 +44,7 @@ pub struct Options {
 
 /// Where to start reading a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
+pub enum TailStart {
     /// At a saved position.
     At(ReadPosition),
     /// At another agent's offset if the file was created before `before`, otherwise at the
@@ -62,7 +62,7 @@ pub enum Start {
 
 /// A line of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct TailedLine {
     pub text: String,
     /// The position after the line.
     pub end: ReadPosition,
@@ -74,7 +74,7 @@ pub struct Line {
 
 /// A problem to report to the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum TailNotice {
     /// A file cannot be opened or read. Reported once until it becomes readable.
     Unreadable { path: PathBuf, why: String },
     /// A file was truncated before it was fully read, and there is no copy.
@@ -87,7 +87,7 @@ pub enum Notice {
 type FileVersion = Option<(u64, u64)>;
 
 /// What follows the end of a file.
-pub(crate) enum Next<D: Disk> {
+pub(crate) enum EofAction<D: FileSystem> {
     /// Another file.
     Part {
         part: Box<LogFile<D>>,
@@ -102,18 +102,18 @@ pub(crate) enum Next<D: Disk> {
 }
 
 /// Tails the log at one path.
-pub struct Tailer<D: Disk> {
+pub struct Tailer<D: FileSystem> {
     pub(crate) disk: Arc<D>,
     pub(crate) known: Arc<FileRegistry>,
-    pub(crate) options: Options,
+    pub(crate) options: TailOptions,
     pub(crate) path: Arc<Path>,
     /// The path with symlinks resolved.
     pub(crate) real: PathBuf,
-    pub(crate) start: Start,
+    pub(crate) start: TailStart,
     /// The file being read.
     pub(crate) part: Option<LogFile<D>>,
     /// Files that have appeared at the path in the meantime, oldest first.
-    pub(crate) held: VecDeque<(Contents<D>, Stat)>,
+    pub(crate) held: VecDeque<(FileContents<D>, FileStat)>,
     /// Finished files that may still receive late writes, oldest first.
     late: VecDeque<LogFile<D>>,
     /// The file at the path when the last search for a successor found nothing.
@@ -128,18 +128,18 @@ pub struct Tailer<D: Disk> {
     looked: u64,
     left: Vec<ReadPosition>,
     last_error: Option<ErrorKind>,
-    pub(crate) notices: Vec<Notice>,
+    pub(crate) notices: Vec<TailNotice>,
 }
 
-impl<D: Disk> Tailer<D> {
+impl<D: FileSystem> Tailer<D> {
     /// Creates a tailer for `path`.
     #[must_use]
     pub fn new(
         disk: Arc<D>,
         known: Arc<FileRegistry>,
-        options: Options,
+        options: TailOptions,
         path: &Path,
-        start: Start,
+        start: TailStart,
     ) -> Self {
         let mut log = Self {
             disk,
@@ -182,7 +182,7 @@ impl<D: Disk> Tailer<D> {
     }
 
     /// Returns the notices since the last call.
-    pub fn take_notices(&mut self) -> Vec<Notice> {
+    pub fn take_notices(&mut self) -> Vec<TailNotice> {
         std::mem::take(&mut self.notices)
     }
 
@@ -205,7 +205,7 @@ impl<D: Disk> Tailer<D> {
     }
 
     /// Returns whether there may be data to read. For an idle log this costs one `stat`.
-    pub fn look(&mut self, now: u64) -> bool {
+    pub fn poll(&mut self, now: u64) -> bool {
         let has_late = self.poll_finished_files(now);
         self.poll_path(now) || has_late
     }
@@ -266,7 +266,7 @@ impl<D: Disk> Tailer<D> {
 
     /// Opens the new file at the path while the previous one is still being read, because it may be
     /// gone by its turn.
-    fn hold(&mut self, found: Stat) {
+    fn hold(&mut self, found: FileStat) {
         let is_held = self
             .held
             .back()
@@ -281,15 +281,15 @@ impl<D: Disk> Tailer<D> {
     pub(crate) fn open_file(
         &self,
         path: &Path,
-        format: Option<Format>,
-    ) -> io::Result<(Contents<D>, Stat)> {
+        format: Option<ArchiveFormat>,
+    ) -> io::Result<(FileContents<D>, FileStat)> {
         let file = self.disk.open(path)?;
         let stat = self.disk.stat_open(&file)?;
-        Ok((Contents::new(self.disk.clone(), file, format), stat))
+        Ok((FileContents::new(self.disk.clone(), file, format), stat))
     }
 
     /// Returns the next lines, which may be none.
-    pub fn read(&mut self, now: u64) -> Vec<Line> {
+    pub fn read(&mut self, now: u64) -> Vec<TailedLine> {
         let lines = self.read_next(now);
         if lines.is_empty() {
             self.read_late(now)
@@ -299,7 +299,7 @@ impl<D: Disk> Tailer<D> {
     }
 
     /// Returns lines written to an already finished file. They do not advance the position.
-    fn read_late(&mut self, now: u64) -> Vec<Line> {
+    fn read_late(&mut self, now: u64) -> Vec<TailedLine> {
         for _ in 0..self.late.len() {
             let Some(mut part) = self.late.pop_front() else {
                 break;
@@ -309,10 +309,10 @@ impl<D: Disk> Tailer<D> {
                 continue;
             }
             let mut lines = match part.read(&self.disk, now) {
-                Ok(Progress::Lines(lines)) => lines,
-                Ok(Progress::End) if part.may_be_late(now) => Vec::new(),
-                Ok(Progress::End) => part.rest(),
-                Ok(Progress::CutOff) | Err(_) => continue,
+                Ok(ReadProgress::Lines(lines)) => lines,
+                Ok(ReadProgress::End) if part.may_be_late(now) => Vec::new(),
+                Ok(ReadProgress::End) => part.rest(),
+                Ok(ReadProgress::CutOff) | Err(_) => continue,
             };
             if !lines.is_empty() && part.stat.links > 0 {
                 let place = part.place();
@@ -331,7 +331,7 @@ impl<D: Disk> Tailer<D> {
         Vec::new()
     }
 
-    fn read_next(&mut self, now: u64) -> Vec<Line> {
+    fn read_next(&mut self, now: u64) -> Vec<TailedLine> {
         for _ in 0..FILES_AT_ONCE {
             if self.part.is_none() && !self.open(now) {
                 break;
@@ -341,16 +341,16 @@ impl<D: Disk> Tailer<D> {
                 break;
             };
             let read = part.read(&self.disk, now);
-            if matches!(read, Ok(Progress::Lines(_))) {
+            if matches!(read, Ok(ReadProgress::Lines(_))) {
                 self.known.read(part.end());
             }
-            if part.is_current() && matches!(read, Ok(Progress::Lines(_) | Progress::End)) {
+            if part.is_current() && matches!(read, Ok(ReadProgress::Lines(_) | ReadProgress::End)) {
                 self.known.settle(&self.real, self.looked);
             }
             let (lines, is_continuation) = match read {
-                Ok(Progress::Lines(lines)) => (lines, false),
-                Ok(Progress::CutOff) => (self.restart(now), true),
-                Ok(Progress::End) => self.advance(now),
+                Ok(ReadProgress::Lines(lines)) => (lines, false),
+                Ok(ReadProgress::CutOff) => (self.restart(now), true),
+                Ok(ReadProgress::End) => self.advance(now),
                 Err(error) => {
                     // Report the error unless reopening may fix it.
                     if !self.reopen(&error) {
@@ -376,7 +376,7 @@ impl<D: Disk> Tailer<D> {
         let place = self.place().filter(|_| is_lost);
         if let Some(place) = place {
             self.leave_part();
-            self.start = Start::At(place);
+            self.start = TailStart::At(place);
         }
         place.is_some()
     }
@@ -432,7 +432,7 @@ impl<D: Disk> Tailer<D> {
     }
 
     /// Stops tailing. If `is_over`, returns the unterminated last line.
-    pub fn leave(&mut self, is_over: bool) -> Vec<Line> {
+    pub fn leave(&mut self, is_over: bool) -> Vec<TailedLine> {
         self.known.remove_log(&self.real);
         let rest = match &mut self.part {
             Some(part) if is_over => part.rest(),
@@ -476,7 +476,7 @@ impl<D: Disk> Tailer<D> {
     }
 
     /// Handles the end of a file. Returns its remaining lines and whether there is more to read.
-    fn advance(&mut self, now: u64) -> (Vec<Line>, bool) {
+    fn advance(&mut self, now: u64) -> (Vec<TailedLine>, bool) {
         let found = self.disk.stat(&self.path).ok();
         let Some(part) = &mut self.part else {
             return (Vec::new(), false);
@@ -495,15 +495,15 @@ impl<D: Disk> Tailer<D> {
         };
         let is_removed = part.stat.links == 0;
         let (next, is_continuation) = match self.next(found, now) {
-            Next::Part {
+            EofAction::Part {
                 part,
                 is_current,
                 is_continuation,
             } => (Some((part, is_current)), is_continuation),
-            Next::Wait => return (Vec::new(), false),
-            Next::Nothing if is_removed => (None, false),
+            EofAction::Wait => return (Vec::new(), false),
+            EofAction::Nothing if is_removed => (None, false),
             // The writer may not have noticed the rename yet.
-            Next::Nothing => {
+            EofAction::Nothing => {
                 self.looked_for = Some(file_version(found));
                 return (Vec::new(), false);
             }
@@ -524,7 +524,7 @@ impl<D: Disk> Tailer<D> {
             }
             None => {
                 self.leave_part();
-                self.start = Start::Beginning;
+                self.start = TailStart::Beginning;
                 // Do not report the deleted file as an error.
                 self.last_error = Some(ErrorKind::NotFound);
             }
@@ -553,7 +553,7 @@ impl<D: Disk> Tailer<D> {
     /// Handles truncation: finishes a copy of the old contents if there is one, then restarts from
     /// the beginning. If only the end was rewritten, as with a JSON array, resumes there. Returns
     /// the remaining lines of the old contents.
-    fn restart(&mut self, now: u64) -> Vec<Line> {
+    fn restart(&mut self, now: u64) -> Vec<TailedLine> {
         let Some(place) = self.place() else {
             return Vec::new();
         };
@@ -573,7 +573,7 @@ impl<D: Disk> Tailer<D> {
         }
         if part.has_lost() {
             let (path, offset) = (self.path.to_path_buf(), part.end().offset);
-            self.notices.push(Notice::CutOff { path, offset });
+            self.notices.push(TailNotice::CutOff { path, offset });
         }
         let rest = part.rest();
         part.restart(default_encoding, None);
@@ -585,17 +585,17 @@ impl<D: Disk> Tailer<D> {
     pub(crate) fn report_error(&mut self, error: &io::Error) {
         if self.last_error.replace(error.kind()) != Some(error.kind()) {
             let (path, why) = (self.path.to_path_buf(), error.to_string());
-            self.notices.push(Notice::Unreadable { path, why });
+            self.notices.push(TailNotice::Unreadable { path, why });
         }
     }
 }
 
 /// Reduces metadata to the fields that reveal a new file at a path.
-pub(crate) fn file_version(found: Option<Stat>) -> FileVersion {
+pub(crate) fn file_version(found: Option<FileStat>) -> FileVersion {
     found.map(|stat| (stat.id, stat.modified))
 }
 
-impl fmt::Display for Notice {
+impl fmt::Display for TailNotice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unreadable { path, why } => write!(f, "failed to read {}: {why}", path.display()),

@@ -3,25 +3,23 @@
 use std::{collections::HashSet, fmt::Write, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottl::{Client, Conditions, ErrorMode, EvalError, Filter};
+use otelcol::statements::pattern;
+use ottl::{ClientInfo, ConditionFilter, ConditionSequence, ErrorMode, EvalError};
 use protos::{Signal, count_items};
 use syntax::{Object, Value};
 
 use super::{
     super::{
-        diff::{self, Line},
+        diff::{self, DiffLine},
         ottl::{print, write_hunks},
     },
-    file::Output,
+    file::ExpectedOutput,
     harness::TestHarness,
-    runner::texts,
+    runner::strings,
 };
 use crate::{
     batch::{Batch, Labels, Payload, Tenant},
-    components::{
-        otelcol::statements::pattern,
-        test_mode::text::{self, Shown, Sides},
-    },
+    test_mode::text::{self, DisplayedFields, OutputComparison},
 };
 
 /// Number of rechecks before output counts as missing, to tolerate a busy host.
@@ -45,7 +43,7 @@ const META: &str = "__meta_";
 /// Fails if the output cannot be read.
 pub(super) async fn check_output(
     harness: &mut TestHarness,
-    output: &Output,
+    output: &ExpectedOutput,
     data: Option<Vec<Value>>,
 ) -> Result<Option<String>, String> {
     let from = &output.from;
@@ -57,7 +55,7 @@ pub(super) async fn check_output(
             targets(&expected, &harness.targets(from).await?)
         }
         data => {
-            let expected = data.as_deref().map(texts).transpose();
+            let expected = data.as_deref().map(strings).transpose();
             let expected = expected.map_err(|why| format!("output from {from}: {why}"))?;
             let mut error = batches(output, expected.as_deref(), &harness.output(from).await?)?;
             for _ in 0..RECHECKS {
@@ -91,7 +89,7 @@ fn trace(taken: &[(Arc<str>, u64)]) -> String {
 // === Telemetry ===
 
 fn batches(
-    output: &Output,
+    output: &ExpectedOutput,
     expected: Option<&[String]>,
     actual: &[Batch],
 ) -> Result<Option<String>, String> {
@@ -103,11 +101,11 @@ fn batches(
     let mut error: Vec<String> = Vec::new();
     if let Some(expected) = expected {
         error.extend(match text::compare(expected, &actual)? {
-            Sides::Items {
+            OutputComparison::Items {
                 expected,
                 came: actual,
             } => items(&expected, &actual),
-            Sides::Request {
+            OutputComparison::Request {
                 signal,
                 expected,
                 came: actual,
@@ -116,7 +114,7 @@ fn batches(
     }
     let all: Vec<String> = actual
         .iter()
-        .flat_map(|payload| text::items(payload, Shown::ALL))
+        .flat_map(|payload| text::items(payload, DisplayedFields::ALL))
         .collect();
     let count = actual.iter().map(count).sum::<u64>();
     if let Some(expected) = output.count.filter(|expected| *expected != count) {
@@ -144,7 +142,7 @@ fn batches(
 fn count(payload: &Payload) -> u64 {
     match payload {
         // Payloads read from the WAL carry no item count.
-        Payload::Prometheus(_) => text::items(payload, Shown::ALL).len() as u64,
+        Payload::Prometheus(_) => text::items(payload, DisplayedFields::ALL).len() as u64,
         other => other.items(),
     }
 }
@@ -159,7 +157,7 @@ fn unmet(condition: &str, actual: &[Payload]) -> Result<Option<String>, String> 
             );
         };
         let (signal, body) = (otlp.signal(), otlp.bytes().map_err(|it| it.to_string())?);
-        let read = Conditions::infer(signal, &[condition], pattern);
+        let read = ConditionSequence::infer(signal, &[condition], pattern);
         let read = read.map_err(|error| {
             let error: Vec<String> = error.iter().map(ToString::to_string).collect();
             error.join("\n")
@@ -168,8 +166,8 @@ fn unmet(condition: &str, actual: &[Payload]) -> Result<Option<String>, String> 
         let mut note = |_: &str, why: &EvalError| {
             failure.get_or_insert_with(|| why.to_string());
         };
-        let filter = Filter::new(signal, ErrorMode::Ignore, read);
-        let rest = filter.remove(&body, &Client::default(), &mut note);
+        let filter = ConditionFilter::new(signal, ErrorMode::Ignore, read);
+        let rest = filter.remove(&body, &ClientInfo::default(), &mut note);
         let rest = rest.map_err(|failure| failure.to_string())?;
         let rest = rest.map_or(body, Bytes::from);
         if count_items(signal, &rest) > 0 {
@@ -279,15 +277,15 @@ fn marks(expected: &str, item: &str) -> String {
     let (mut marks, mut missing, mut gap) = (String::new(), None, 0);
     for line in diff::lines(&expected, &item) {
         match line {
-            Line::Both(word) => {
+            DiffLine::Both(word) => {
                 marks.extend(word.chars().map(|_| ' '));
                 missing = None;
             }
-            Line::Old(word) => {
+            DiffLine::Old(word) => {
                 missing = missing.or(Some(word));
                 gap = marks.len();
             }
-            Line::New(word) => {
+            DiffLine::New(word) => {
                 let old = missing.take().unwrap_or_default();
                 let all = word.chars().count();
                 let (front, back) = match shared(old, word) {

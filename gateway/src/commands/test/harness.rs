@@ -19,17 +19,16 @@ use syntax::{Object, SourceFile, Value, did_you_mean};
 use tokio::{sync::broadcast::error::RecvError, task::spawn_blocking, time::sleep};
 
 use crate::{
+    alloy,
     batch::{
         Batch, Context, MemoryBudget, Payload, Prometheus, QueueKey, RefusalKind, Signal, Tenant,
     },
-    components::{
-        self,
-        test_mode::{self, Family, StandIn, text},
-    },
     delivery::{Intake, body_of},
-    graph::{ComponentContext, Engine, Part, Stability, Tap, TestMode},
+    graph::{ComponentContext, Engine, Stability, Tap, TestMode, TestRole},
+    registry,
     services::Services,
-    telemetry::{Level, LogSettings, Logs},
+    telemetry::{LogLevel, LogSettings, Logs},
+    test_mode::{self, MockComponent, TelemetryFamily, text},
 };
 
 /// Memory budget for in-flight data.
@@ -60,7 +59,7 @@ pub(super) struct TestHarness {
     engine: Engine,
     services: Services,
     /// Each component's type and test role, by ID.
-    parts: BTreeMap<Arc<str>, (String, Part)>,
+    parts: BTreeMap<Arc<str>, (String, TestRole)>,
     captured: HashMap<String, CapturedOutput>,
     /// WAL readers and the number of records each has read, by queue name.
     readers: HashMap<String, (wal::Reader, u64)>,
@@ -99,16 +98,16 @@ impl TestHarness {
     ) -> Result<Self, String> {
         let logs = Logs::start();
         logs.apply(LogSettings {
-            level: Level::Warn,
+            level: LogLevel::Warn,
             ..LogSettings::default()
         });
         let services = Services::new(MemoryBudget::new(MEMORY_BYTES), logs);
         services.open(log);
-        let engine = Engine::new(*components::VOCABULARY, stability, services.clone());
+        let engine = Engine::new(*registry::VOCABULARY, stability, services.clone());
         let given = test_mode.exports.clone();
         let engine = engine.with_test_mode(test_mode);
         engine.load(files).await.map_err(|found| {
-            let mut found = components::alloy::note(files, found);
+            let mut found = alloy::note(files, found);
             found.sort();
             found.render()
         })?;
@@ -118,11 +117,11 @@ impl TestHarness {
             let mut part = test_mode::part(&view.name);
             // An exporter that could not be built, for example because a file is missing, is
             // mocked.
-            if part == Part::Serves && !view.can_be_watched {
-                part = Part::Stands;
+            if part == TestRole::Serves && !view.can_be_watched {
+                part = TestRole::Stands;
             }
-            if part == Part::Stands {
-                let stand_in = StandIn::new(&engine, &view.id).await;
+            if part == TestRole::Stands {
+                let stand_in = MockComponent::new(&engine, &view.id).await;
                 engine.stand_in(&view.id, Arc::new(stand_in)).await;
             }
             parts.insert(view.id.clone(), (view.name.clone(), part));
@@ -146,7 +145,7 @@ impl TestHarness {
 
     /// Checks that the component has all of these exports.
     fn check_exports(&self, id: &str, exports: &Object) -> Result<(), String> {
-        let definition = components::VOCABULARY.definition(self.part(id)?.0);
+        let definition = registry::VOCABULARY.definition(self.part(id)?.0);
         let schema = definition.map(|definition| (definition.exports)());
         let has = |name: &&str| schema.is_some_and(|schema| schema.field(name).is_some());
         match exports.keys().find(|name| !has(name)) {
@@ -159,7 +158,7 @@ impl TestHarness {
     ///
     /// # Errors
     /// Fails if no component has this ID.
-    fn part(&self, id: &str) -> Result<(&str, Part), String> {
+    fn part(&self, id: &str) -> Result<(&str, TestRole), String> {
         // An ID may end in `#endpoint`.
         let component = id.split('#').next().unwrap_or(id);
         if let Some((kind, part)) = self.parts.get(component) {
@@ -182,8 +181,8 @@ impl TestHarness {
         texts: &[String],
         tenant: &str,
     ) -> Result<(), String> {
-        let definition = components::VOCABULARY.definition(self.part(id)?.0);
-        let family = definition.and_then(Family::of);
+        let definition = registry::VOCABULARY.definition(self.part(id)?.0);
+        let family = definition.and_then(TelemetryFamily::of);
         let port = self.engine.port(id).await;
         let (Some(family), Some(port)) = (family, port) else {
             return Err(format!(
@@ -250,11 +249,11 @@ impl TestHarness {
             return Ok(());
         }
         let captured = CapturedOutput::default();
-        if part != Part::Serves {
+        if part != TestRole::Serves {
             let port = self.engine.port(id).await;
             let port = port.ok_or_else(|| format!("{id} has no data output"))?;
             let tap = match part {
-                Part::Runs => port.handed_on(),
+                TestRole::Runs => port.output_tap(),
                 _ => port.tap(),
             };
             tokio::spawn(listen(tap, captured.clone()));
@@ -269,7 +268,7 @@ impl TestHarness {
     /// Fails if the WAL cannot be read.
     pub(super) async fn output(&mut self, id: &str) -> Result<Vec<Batch>, String> {
         let captured = self.captured.get(id).cloned().unwrap_or_default();
-        if self.part(id)?.1 == Part::Serves {
+        if self.part(id)?.1 == TestRole::Serves {
             let new = self.read_queued(id).await?;
             lock(&captured).extend(new);
         }
@@ -329,8 +328,8 @@ impl TestHarness {
     /// Whether this data should be compared as targets.
     pub(super) fn has_targets(&self, id: &str, data: &[Value]) -> bool {
         let kind = self.part(id).ok().map(|(kind, _)| kind);
-        let definition = kind.and_then(|it| components::VOCABULARY.definition(it));
-        are_targets(data) || definition.is_some_and(|it| Family::of(it).is_none())
+        let definition = kind.and_then(|it| registry::VOCABULARY.definition(it));
+        are_targets(data) || definition.is_some_and(|it| TelemetryFamily::of(it).is_none())
     }
 
     /// Returns the targets that a component exports or, failing that, its `targets` argument.
@@ -419,7 +418,7 @@ impl TestHarness {
         let is_unread = |queue: wal::QueueStats| {
             let owner = QueueKey::parse(&queue.name).map(|(owner, _)| owner);
             let part = owner.and_then(|owner| self.parts.get(owner));
-            let runs = part.is_some_and(|(_, part)| *part == Part::Runs);
+            let runs = part.is_some_and(|(_, part)| *part == TestRole::Runs);
             let found = log
                 .find_queue(&queue.name)
                 .filter(|_| runs && queue.records > 0);

@@ -1,6 +1,6 @@
 //! The `rule` block: one relabeling step.
 
-use engine::relabel::{Action, Rule, RuleError, Rules, Settings};
+use engine::relabel::{RelabelAction, RelabelRule, RelabelRules, RuleError, RuleSettings};
 
 use crate::ArgumentError;
 
@@ -9,8 +9,8 @@ use crate::ArgumentError;
 #[arguments(validate = Self::check)]
 pub struct RuleBlock {
     /// Relabeling action to perform.
-    #[attr(default = Action::Replace)]
-    pub action: Action,
+    #[attr(default = RelabelAction::Replace)]
+    pub action: RelabelAction,
     /// Modulus applied to the hash in the `hashmod` action.
     #[attr(default = 0)]
     pub modulus: u64,
@@ -32,11 +32,16 @@ pub struct RuleBlock {
     pub target_label: String,
 }
 
+/// An invalid `rule` block.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("rule: {0}")]
+pub struct RuleBlockError(#[source] RuleError);
+
 impl RuleBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.compile() {
             Ok(_) => Ok(()),
-            Err(RuleError { argument, message }) => Err((argument, message)),
+            Err(RuleError { argument, message }) => Err(ArgumentError::new(argument, message)),
         }
     }
 
@@ -44,8 +49,8 @@ impl RuleBlock {
     ///
     /// # Errors
     /// Fails if the rule is invalid.
-    pub fn compile(&self) -> Result<Rule, RuleError> {
-        Rule::new(Settings {
+    pub fn compile(&self) -> Result<RelabelRule, RuleError> {
+        RelabelRule::new(RuleSettings {
             action: self.action,
             source_labels: self.source_labels.clone(),
             separator: self.separator.clone(),
@@ -61,9 +66,8 @@ impl RuleBlock {
 ///
 /// # Errors
 /// Fails on the first invalid rule. Each block was already validated when it was decoded.
-pub fn compile(blocks: &[RuleBlock]) -> Result<Rules, String> {
-    let rules: Result<Vec<Rule>, RuleError> = blocks.iter().map(RuleBlock::compile).collect();
-    rules
-        .map(Rules::new)
-        .map_err(|error| format!("rule: {error}"))
+pub fn compile(blocks: &[RuleBlock]) -> Result<RelabelRules, RuleBlockError> {
+    let rules: Result<Vec<RelabelRule>, RuleError> =
+        blocks.iter().map(RuleBlock::compile).collect();
+    rules.map(RelabelRules::new).map_err(RuleBlockError)
 }

@@ -4,11 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{boxed, discovery::Target};
 use tokio::{
-    task::JoinHandle,
+    task::{JoinError, JoinHandle},
     time::{Instant, sleep_until},
 };
 
-use crate::local::file_match::Pattern;
+use super::{GlobError, LabeledPattern};
 
 /// Searching may use one CPU divided by this number.
 const SHARE: u32 = 100;
@@ -17,8 +17,8 @@ const SHARE: u32 = 100;
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// Glob patterns and the schedule for searching them.
-pub struct Search {
-    patterns: Arc<[Pattern]>,
+pub struct GlobSearch {
+    patterns: Arc<[LabeledPattern]>,
     ignore_older_than: Duration,
     period: Duration,
     next: Instant,
@@ -26,16 +26,16 @@ pub struct Search {
     search: Option<(Instant, JoinHandle<Vec<Target>>)>,
 }
 
-impl Search {
+impl GlobSearch {
     /// # Errors
     /// Fails if a target has no valid pattern.
     pub fn new(
         targets: &[Target],
         ignore_older_than: Duration,
         period: Duration,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, GlobError> {
         Ok(Self {
-            patterns: Pattern::all(targets)?,
+            patterns: LabeledPattern::all(targets)?,
             ignore_older_than,
             period,
             next: Instant::now(),
@@ -48,13 +48,13 @@ impl Search {
     /// # Errors
     /// Fails if the search panics.
     #[boxed]
-    pub async fn find(&mut self) -> Result<Vec<Target>, String> {
+    pub async fn find(&mut self) -> Result<Vec<Target>, JoinError> {
         if self.search.is_none() {
             sleep_until(self.next).await;
         }
         let (patterns, age) = (self.patterns.clone(), self.ignore_older_than);
         let begin = || {
-            let find = move || Pattern::find(&patterns, age);
+            let find = move || LabeledPattern::find(&patterns, age);
             (Instant::now(), tokio::task::spawn_blocking(find))
         };
         let (since, search) = self.search.get_or_insert_with(begin);
@@ -62,6 +62,6 @@ impl Search {
         let took = since.elapsed();
         self.search = None;
         self.next = Instant::now() + self.period.max((took * SHARE).min(PAUSE_MAX));
-        found.map_err(|error| error.to_string())
+        found
     }
 }

@@ -21,7 +21,7 @@ use kube::{
 };
 use tower::{Layer, Service};
 
-use super::kubeconfig;
+use super::{AccessError, KubeconfigError, kubeconfig};
 use crate::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
 
 /// The service account files in a pod.
@@ -34,7 +34,7 @@ const KUBECONFIG: &str = "KUBECONFIG";
 
 /// How to connect to the API server.
 #[derive(Clone, Debug)]
-pub enum Access {
+pub enum ApiServerConfig {
     /// A URL with HTTP client settings.
     Server(Uri, HttpClient, Box<HttpClientArguments>),
     /// A kubeconfig file.
@@ -45,13 +45,13 @@ pub enum Access {
 
 /// Identifies an API server and its credentials, so that connections can be shared.
 #[derive(Debug, PartialEq)]
-pub(super) enum Origin {
+pub(super) enum ConnectionKey {
     Server(Uri, Box<HttpClientArguments>),
     File(String, Option<Vec<u8>>),
     Pod,
 }
 
-impl Access {
+impl ApiServerConfig {
     /// Uses `KUBECONFIG` if it is set, like `kubectl`, and otherwise the in-cluster configuration.
     pub fn usual() -> Self {
         match std::env::var(KUBECONFIG) {
@@ -61,44 +61,44 @@ impl Access {
     }
 
     /// Uses a URL with HTTP client settings.
-    pub fn server(text: &str, arguments: &HttpClientArguments) -> Result<Self, String> {
+    pub fn server(text: &str, arguments: &HttpClientArguments) -> Result<Self, AccessError> {
         let (uri, arguments) = arguments.at(text)?;
         let client = HttpClient::new(&arguments)?;
         Ok(Self::Server(uri, client, Box::new(arguments)))
     }
 
     /// Equal origins connect to the same server as the same user.
-    pub(super) fn origin(&self) -> Origin {
+    pub(super) fn origin(&self) -> ConnectionKey {
         match self {
-            Self::Server(uri, _, arguments) => Origin::Server(uri.clone(), arguments.clone()),
+            Self::Server(uri, _, arguments) => {
+                ConnectionKey::Server(uri.clone(), arguments.clone())
+            }
             // Include the contents, because the file may change.
-            Self::File(path) => Origin::File(path.clone(), std::fs::read(path).ok()),
-            Self::Pod => Origin::Pod,
+            Self::File(path) => ConnectionKey::File(path.clone(), std::fs::read(path).ok()),
+            Self::Pod => ConnectionKey::Pod,
         }
     }
 
     /// Creates a client. `opened` is notified whenever a watch is established.
     #[boxed]
-    pub async fn connect(&self, opened: Arc<dyn OpenListener>) -> Result<Client, String> {
+    pub async fn connect(&self, opened: Arc<dyn OpenListener>) -> Result<Client, AccessError> {
         let layer = WatchOpenedLayer(opened);
         let server = match self {
             Self::Server(..) => self.clone(),
             Self::File(path) => {
-                let failed = |why| format!("failed to load kubeconfig file {path}: {why}");
+                let failed = |error: KubeconfigError| AccessError::Kubeconfig {
+                    path: path.clone(),
+                    source: Box::new(error),
+                };
                 match kubeconfig::read(Path::new(path)).map_err(failed)? {
                     Some((server, arguments)) => {
-                        Self::server(&server, &arguments).map_err(failed)?
+                        Self::server(&server, &arguments).map_err(|error| failed(error.into()))?
                     }
                     None => return plugged_in(path, &layer).await.map_err(failed),
                 }
             }
             Self::Pod => {
-                let config = Config::incluster().map_err(|error| {
-                    format!(
-                        "Corten is not running in a pod; set api_server or kubeconfig_file: \
-                         {error}"
-                    )
-                })?;
+                let config = Config::incluster().map_err(AccessError::NotInPod)?;
                 let arguments = HttpClientArguments {
                     bearer_token_file: OWN_TOKEN.to_owned(),
                     tls_config: Some(TlsConfig {
@@ -111,9 +111,9 @@ impl Access {
             }
         };
         let Self::Server(server, client, _) = server else {
-            return Err("the API server has no URL".to_owned());
+            return Err(AccessError::NoUrl);
         };
-        let transport = layer.layer(Transport { server, client });
+        let transport = layer.layer(KubeTransport { server, client });
         Ok(Client::new(transport, "default"))
     }
 }
@@ -129,37 +129,46 @@ pub fn explain(error: &kube::Error) -> String {
 }
 
 /// Creates a client for a kubeconfig file that uses a credential plugin or impersonation.
-async fn plugged_in(path: &str, layer: &WatchOpenedLayer) -> Result<Client, String> {
-    let file = Kubeconfig::read_from(Path::new(path)).map_err(|error| error.to_string())?;
+async fn plugged_in(path: &str, layer: &WatchOpenedLayer) -> Result<Client, KubeconfigError> {
+    let file = Kubeconfig::read_from(Path::new(path))?;
     let options = KubeConfigOptions::default();
-    let config = Config::from_custom_kubeconfig(file, &options).await;
-    let mut config = config.map_err(|error| error.to_string())?;
+    let mut config = Config::from_custom_kubeconfig(file, &options).await?;
     let agent = header::HeaderValue::from_static(USER_AGENT);
     config.headers.push((header::USER_AGENT, agent));
     engine::net::tls::install_provider();
-    let builder = ClientBuilder::try_from(config).map_err(|error| error.to_string())?;
+    let builder = ClientBuilder::try_from(config)
+        .map_err(|error| KubeconfigError::PluginClient(Box::new(error)))?;
     Ok(builder.with_layer(layer).build())
 }
 
 /// Returns the namespace of Corten's pod.
-pub fn own_namespace() -> Result<String, String> {
-    let failed = |why: String| format!("failed to determine the pod's namespace: {why}");
-    let name = std::fs::read_to_string(OWN_NAMESPACE);
-    let name = name.map_err(|error| failed(format!("{OWN_NAMESPACE}: {error}")))?;
+pub fn own_namespace() -> Result<String, NamespaceError> {
+    let name = std::fs::read_to_string(OWN_NAMESPACE).map_err(NamespaceError::Read)?;
     match name.trim() {
-        "" => Err(failed(format!("{OWN_NAMESPACE} is empty"))),
+        "" => Err(NamespaceError::Empty),
         name => Ok(name.to_owned()),
     }
 }
 
+/// Why the namespace of Corten's own pod is unknown.
+#[derive(Debug, thiserror::Error)]
+pub enum NamespaceError {
+    /// The service account's namespace file cannot be read.
+    #[error("failed to determine the pod's namespace: {path}: {0}", path = OWN_NAMESPACE)]
+    Read(#[source] io::Error),
+    /// The file is empty.
+    #[error("failed to determine the pod's namespace: {} is empty", OWN_NAMESPACE)]
+    Empty,
+}
+
 /// Sends a Kubernetes client's requests through Corten's HTTP client.
 #[derive(Clone)]
-struct Transport {
+struct KubeTransport {
     server: Uri,
     client: HttpClient,
 }
 
-impl Transport {
+impl KubeTransport {
     /// Resolves a request path against the server URL.
     fn url(&self, request: &Uri) -> Result<Uri, http::Error> {
         let base = self.server.path().trim_end_matches('/');
@@ -170,8 +179,8 @@ impl Transport {
     }
 }
 
-impl Service<Request<Body>> for Transport {
-    type Response = Response<client::Body>;
+impl Service<Request<Body>> for KubeTransport {
+    type Response = Response<client::PooledBody>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, io::Error>> + Send>>;
 

@@ -17,14 +17,14 @@ use kube::{
 use tokio::sync::watch;
 
 use super::{
-    connection::Listeners,
-    watch::{EventHandler, Objects, Watched, is_refused, key},
+    connection::WatchListeners,
+    watch::{EventHandler, Objects, WatchedResource, is_refused, key},
 };
 
 /// The cached form of an API object.
 pub trait Cacheable: Send + Sync + Sized + 'static {
     /// The object as the API server returns it.
-    type Object: Watched;
+    type Object: WatchedResource;
 
     fn keep(object: Self::Object) -> Self;
 
@@ -35,7 +35,7 @@ pub trait Cacheable: Send + Sync + Sized + 'static {
 }
 
 /// Most kinds have few objects, so they are cached almost unchanged.
-impl<K: Watched> Cacheable for K {
+impl<K: WatchedResource> Cacheable for K {
     type Object = K;
 
     fn keep(mut object: K) -> K {
@@ -57,7 +57,7 @@ pub fn keyed<K: Cacheable>(object: K::Object) -> (String, Arc<K>) {
 }
 
 /// The cached objects.
-pub(super) struct Store<K> {
+pub(super) struct ObjectStore<K> {
     objects: Mutex<Objects<K>>,
     /// Whether the initial list is complete.
     is_ready: watch::Sender<bool>,
@@ -65,7 +65,7 @@ pub(super) struct Store<K> {
     is_refused: AtomicBool,
 }
 
-impl<K> Default for Store<K> {
+impl<K> Default for ObjectStore<K> {
     fn default() -> Self {
         Self {
             objects: Mutex::default(),
@@ -75,7 +75,7 @@ impl<K> Default for Store<K> {
     }
 }
 
-impl<K> Store<K> {
+impl<K> ObjectStore<K> {
     /// Waits for the initial list.
     pub(super) async fn ready(&self) {
         // This fails only if the sender is dropped, and `self` owns it.
@@ -114,14 +114,14 @@ impl<K> Store<K> {
 
 /// Applies watch events to a store.
 pub(super) struct Reflector<K> {
-    store: Arc<Store<K>>,
-    listeners: Arc<Listeners>,
+    store: Arc<ObjectStore<K>>,
+    listeners: Arc<WatchListeners>,
     /// The keys seen by the list in progress.
     listed: HashSet<String>,
 }
 
 impl<K: Cacheable> Reflector<K> {
-    pub(super) fn new(store: &Arc<Store<K>>, listeners: &Arc<Listeners>) -> Self {
+    pub(super) fn new(store: &Arc<ObjectStore<K>>, listeners: &Arc<WatchListeners>) -> Self {
         Self {
             store: store.clone(),
             listeners: listeners.clone(),
@@ -158,7 +158,7 @@ impl<K: Cacheable> Reflector<K> {
 }
 
 impl<K: Cacheable> EventHandler<K::Object> for Reflector<K> {
-    fn take(&mut self, event: Event<K::Object>) {
+    fn handle_event(&mut self, event: Event<K::Object>) {
         let has_changed = match event {
             Event::Init => {
                 self.listed.clear();

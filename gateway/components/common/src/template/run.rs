@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use super::{
-    parser::{Command, Node, Operand, Pipeline, Tree},
-    value::Datum,
+    parser::{Command, Operand, Pipeline, TemplateNode, TemplateTree},
+    value::TemplateValue,
 };
 
 /// Maximum output size, far above any real log line.
@@ -23,8 +23,8 @@ const ITERATIONS_MAX: usize = 1 << 20;
 ///
 /// # Errors
 /// Fails if a function rejects its arguments or a limit is exceeded.
-pub(super) fn run(tree: &Tree, data: Data<'_>) -> Result<String, String> {
-    let mut run = Run::new(tree, data);
+pub(super) fn run(tree: &TemplateTree, data: Data<'_>) -> Result<String, String> {
+    let mut run = TemplateExecutor::new(tree, data);
     run.nodes(&tree.nodes, None)?;
     Ok(run.out)
 }
@@ -33,8 +33,8 @@ pub(super) fn run(tree: &Tree, data: Data<'_>) -> Result<String, String> {
 ///
 /// # Errors
 /// See [`run`].
-pub(super) fn run_on(tree: &Tree, value: &Datum) -> Result<String, String> {
-    let mut run = Run::new(tree, &[]);
+pub(super) fn run_on(tree: &TemplateTree, value: &TemplateValue) -> Result<String, String> {
+    let mut run = TemplateExecutor::new(tree, &[]);
     run.root = Some(value.clone());
     run.nodes(&tree.nodes, Some(value))?;
     Ok(run.out)
@@ -43,30 +43,30 @@ pub(super) fn run_on(tree: &Tree, value: &Datum) -> Result<String, String> {
 /// Name-value pairs. Most templates read only a few, so a map is built only on demand.
 type Data<'d> = &'d [(&'d str, Cow<'d, str>)];
 
-struct Run<'d> {
-    tree: &'d Tree,
+struct TemplateExecutor<'d> {
+    tree: &'d TemplateTree,
     data: Data<'d>,
     /// The value of `$` in a called template.
-    root: Option<Datum>,
+    root: Option<TemplateValue>,
     out: String,
-    variables: Vec<(String, Datum)>,
+    variables: Vec<(String, TemplateValue)>,
     templates: usize,
     rounds: usize,
 }
 
 /// The value of dot. `None` is the top-level data.
-type Dot<'p> = Option<&'p Datum>;
+type Dot<'p> = Option<&'p TemplateValue>;
 
 /// How a list of nodes ended.
 #[derive(Clone, Copy, PartialEq)]
-enum Flow {
+enum LoopControl {
     Next,
     Break,
     Continue,
 }
 
-impl<'d> Run<'d> {
-    fn new(tree: &'d Tree, data: Data<'d>) -> Self {
+impl<'d> TemplateExecutor<'d> {
+    fn new(tree: &'d TemplateTree, data: Data<'d>) -> Self {
         Self {
             tree,
             data,
@@ -79,29 +79,29 @@ impl<'d> Run<'d> {
     }
 }
 
-impl Run<'_> {
-    fn nodes(&mut self, nodes: &[Node], point: Dot<'_>) -> Result<Flow, String> {
+impl TemplateExecutor<'_> {
+    fn nodes(&mut self, nodes: &[TemplateNode], point: Dot<'_>) -> Result<LoopControl, String> {
         let known = self.variables.len();
         for node in nodes {
             let flow = self.node(node, point)?;
-            if flow != Flow::Next {
+            if flow != LoopControl::Next {
                 self.variables.truncate(known);
                 return Ok(flow);
             }
         }
         self.variables.truncate(known);
-        Ok(Flow::Next)
+        Ok(LoopControl::Next)
     }
 
-    fn node(&mut self, node: &Node, point: Dot<'_>) -> Result<Flow, String> {
+    fn node(&mut self, node: &TemplateNode, point: Dot<'_>) -> Result<LoopControl, String> {
         match node {
-            Node::Text(text) => self.print(text)?,
-            Node::Print(pipeline) => match self.pipeline(pipeline, point)? {
-                Datum::Text(text) => self.print(&text)?,
-                Datum::Missing => self.print("<no value>")?,
+            TemplateNode::Text(text) => self.print(text)?,
+            TemplateNode::Print(pipeline) => match self.pipeline(pipeline, point)? {
+                TemplateValue::Text(text) => self.print(&text)?,
+                TemplateValue::Missing => self.print("<no value>")?,
                 other => self.print(&other.shown())?,
             },
-            Node::Set(name, pipeline, is_new) => {
+            TemplateNode::Set(name, pipeline, is_new) => {
                 let value = self.pipeline(pipeline, point)?;
                 let mut known = self.variables.iter_mut().rev();
                 match known.find(|(found, _)| found == name) {
@@ -109,7 +109,7 @@ impl Run<'_> {
                     _ => self.variables.push((name.clone(), value)),
                 }
             }
-            Node::If(pipeline, body, otherwise) => {
+            TemplateNode::If(pipeline, body, otherwise) => {
                 let known = self.variables.len();
                 let value = self.condition(pipeline, point)?;
                 let chosen = if value.is_true() { body } else { otherwise };
@@ -117,7 +117,7 @@ impl Run<'_> {
                 self.variables.truncate(known);
                 return Ok(flow);
             }
-            Node::With(pipeline, body, otherwise) => {
+            TemplateNode::With(pipeline, body, otherwise) => {
                 let known = self.variables.len();
                 let value = self.condition(pipeline, point)?;
                 let flow = if value.is_true() {
@@ -128,27 +128,27 @@ impl Run<'_> {
                 self.variables.truncate(known);
                 return Ok(flow);
             }
-            Node::Range(names, pipeline, body, otherwise) => {
+            TemplateNode::Range(names, pipeline, body, otherwise) => {
                 let value = self.pipeline(pipeline, point)?;
-                let items: Vec<(Datum, Datum)> = match &value {
-                    Datum::List(_) => {
+                let items: Vec<(TemplateValue, TemplateValue)> = match &value {
+                    TemplateValue::List(_) => {
                         let items = value.items()?.iter().cloned();
-                        (0..).map(Datum::Int).zip(items).collect()
+                        (0..).map(TemplateValue::Int).zip(items).collect()
                     }
-                    Datum::Map(map) => {
+                    TemplateValue::Map(map) => {
                         let members = map.all().into_iter();
                         members
-                            .map(|(name, value)| (Datum::Text(name), value))
+                            .map(|(name, value)| (TemplateValue::Text(name), value))
                             .collect()
                     }
-                    Datum::Int(count) | Datum::Long(count) => {
+                    TemplateValue::Int(count) | TemplateValue::Long(count) => {
                         let rounds = usize::try_from(*count).unwrap_or(0);
                         self.spend(rounds)?;
                         (0..*count)
-                            .map(|number| (Datum::Int(number), Datum::Int(number)))
+                            .map(|number| (TemplateValue::Int(number), TemplateValue::Int(number)))
                             .collect()
                     }
-                    Datum::Missing => Vec::new(),
+                    TemplateValue::Missing => Vec::new(),
                     other => return Err(format!("range can't iterate over {other}")),
                 };
                 if items.is_empty() {
@@ -156,22 +156,22 @@ impl Run<'_> {
                 }
                 self.range(names, items, body)?;
             }
-            Node::Template(name, pipeline) => {
+            TemplateNode::Template(name, pipeline) => {
                 let pipeline = pipeline.as_ref();
                 let value = pipeline.map(|pipeline| self.pipeline(pipeline, point));
-                self.template(name, value.transpose()?.unwrap_or(Datum::Missing))?;
+                self.template(name, value.transpose()?.unwrap_or(TemplateValue::Missing))?;
             }
-            Node::Break => return Ok(Flow::Break),
-            Node::Continue => return Ok(Flow::Continue),
+            TemplateNode::Break => return Ok(LoopControl::Break),
+            TemplateNode::Continue => return Ok(LoopControl::Continue),
         }
-        Ok(Flow::Next)
+        Ok(LoopControl::Next)
     }
 
     fn range(
         &mut self,
         names: &[String],
-        items: Vec<(Datum, Datum)>,
-        body: &[Node],
+        items: Vec<(TemplateValue, TemplateValue)>,
+        body: &[TemplateNode],
     ) -> Result<(), String> {
         for (index, item) in items {
             self.spend(1)?;
@@ -186,7 +186,7 @@ impl Run<'_> {
             }
             let flow = self.nodes(body, Some(&item))?;
             self.variables.truncate(known);
-            if flow == Flow::Break {
+            if flow == LoopControl::Break {
                 break;
             }
         }
@@ -204,7 +204,7 @@ impl Run<'_> {
     }
 
     /// Calls a named template with `value` as both dot and `$`.
-    fn template(&mut self, name: &str, value: Datum) -> Result<(), String> {
+    fn template(&mut self, name: &str, value: TemplateValue) -> Result<(), String> {
         let tree = self.tree;
         let nodes = tree
             .named
@@ -233,7 +233,7 @@ impl Run<'_> {
         }
     }
 
-    fn condition(&mut self, pipeline: &Pipeline, point: Dot<'_>) -> Result<Datum, String> {
+    fn condition(&mut self, pipeline: &Pipeline, point: Dot<'_>) -> Result<TemplateValue, String> {
         let value = self.pipeline(pipeline, point)?;
         if let Some(name) = &pipeline.variable {
             self.variables.push((name.clone(), value.clone()));
@@ -241,21 +241,21 @@ impl Run<'_> {
         Ok(value)
     }
 
-    fn pipeline(&mut self, pipeline: &Pipeline, point: Dot<'_>) -> Result<Datum, String> {
+    fn pipeline(&mut self, pipeline: &Pipeline, point: Dot<'_>) -> Result<TemplateValue, String> {
         let mut last = None;
         for command in &pipeline.commands {
             last = Some(self.command(command, last, point)?);
         }
-        Ok(last.unwrap_or(Datum::Missing))
+        Ok(last.unwrap_or(TemplateValue::Missing))
     }
 
     /// Evaluates a command, with the piped value as its last argument.
     fn command(
         &mut self,
         Command { first, arguments }: &Command,
-        piped: Option<Datum>,
+        piped: Option<TemplateValue>,
         point: Dot<'_>,
-    ) -> Result<Datum, String> {
+    ) -> Result<TemplateValue, String> {
         if arguments.is_empty() && piped.is_none() {
             return self.operand(first, point);
         }
@@ -263,7 +263,7 @@ impl Run<'_> {
             && fields.is_empty()
             && let Some(end) = function.ends_at()
         {
-            let mut last = Datum::Missing;
+            let mut last = TemplateValue::Missing;
             for argument in arguments {
                 last = self.operand(argument, point)?;
                 if last.is_true() == end {
@@ -301,7 +301,7 @@ impl Run<'_> {
         value.field(method, &values)
     }
 
-    fn operand(&mut self, operand: &Operand, point: Dot<'_>) -> Result<Datum, String> {
+    fn operand(&mut self, operand: &Operand, point: Dot<'_>) -> Result<TemplateValue, String> {
         match operand {
             Operand::Literal(literal) => Ok(literal.datum()),
             Operand::Point(names) => self.point(names, point),
@@ -311,14 +311,14 @@ impl Run<'_> {
         }
     }
 
-    fn point(&self, names: &[String], point: Dot<'_>) -> Result<Datum, String> {
+    fn point(&self, names: &[String], point: Dot<'_>) -> Result<TemplateValue, String> {
         match point {
             Some(value) => fields_of(value.clone(), names),
             None => self.data(names),
         }
     }
 
-    fn variable(&self, name: &str, names: &[String]) -> Result<Datum, String> {
+    fn variable(&self, name: &str, names: &[String]) -> Result<TemplateValue, String> {
         if name.is_empty() {
             return match &self.root {
                 Some(root) => fields_of(root.clone(), names),
@@ -328,28 +328,30 @@ impl Run<'_> {
         let mut known = self.variables.iter().rev();
         let found = known.find(|(found, _)| found == name);
         fields_of(
-            found.map_or(Datum::Missing, |(_, value)| value.clone()),
+            found.map_or(TemplateValue::Missing, |(_, value)| value.clone()),
             names,
         )
     }
 
     /// Returns the top-level data, or a field of it.
-    fn data(&self, names: &[String]) -> Result<Datum, String> {
-        let text = |text: &Cow<'_, str>| Datum::Text(text.clone().into_owned());
+    fn data(&self, names: &[String]) -> Result<TemplateValue, String> {
+        let text = |text: &Cow<'_, str>| TemplateValue::Text(text.clone().into_owned());
         let Some((first, names)) = names.split_first() else {
             let members = self.data.iter();
-            return Datum::map(members.map(|(name, value)| ((*name).to_owned(), text(value))));
+            return TemplateValue::map(
+                members.map(|(name, value)| ((*name).to_owned(), text(value))),
+            );
         };
         let mut last = self.data.iter().rev();
         let found = last.find(|(name, _)| name == first);
         fields_of(
-            found.map_or(Datum::Missing, |(_, value)| text(value)),
+            found.map_or(TemplateValue::Missing, |(_, value)| text(value)),
             names,
         )
     }
 }
 
-fn fields_of(value: Datum, names: &[String]) -> Result<Datum, String> {
+fn fields_of(value: TemplateValue, names: &[String]) -> Result<TemplateValue, String> {
     names
         .iter()
         .try_fold(value, |value, name| value.field(name, &[]))

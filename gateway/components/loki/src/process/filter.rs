@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use common::{ArgumentError, time::now};
+use engine::graph::ComponentError;
 use regex::Regex;
 use syntax::ByteSize;
 
 use super::{
-    line::Line,
+    line::PipelineLine,
     stage::{DropReason, LineStage, StageBuilder, pattern},
 };
 
@@ -56,30 +57,28 @@ impl DropStage {
         let has_text = !self.source.is_empty() || !self.expression.is_empty();
         if !has_text && self.older_than.is_zero() && self.longer_than.is_none() {
             let reason = "or expression, older_than or longer_than must be set";
-            return Err(("source", reason.to_owned()));
+            return Err(ArgumentError::new("source", reason));
         }
         if !self.value.is_empty() && !self.expression.is_empty() {
-            return Err((
+            return Err(ArgumentError::new(
                 "value",
-                "and expression are mutually exclusive; set only one".to_owned(),
+                "and expression are mutually exclusive; set only one",
             ));
         }
         if !self.value.is_empty() && self.source.is_empty() {
-            return Err(("value", "requires source".to_owned()));
+            return Err(ArgumentError::new("value", "requires source"));
         }
         self.regex()
             .map(drop)
-            .map_err(|error| ("expression", error))
+            .map_err(|error| ArgumentError::new("expression", error))
     }
 
-    fn regex(&self) -> Result<Option<Regex>, String> {
+    fn regex(&self) -> Result<Option<Regex>, ComponentError> {
         match (self.expression.as_str(), self.value.as_str()) {
             ("", "") => Ok(None),
             ("", value) => {
                 let exact = format!("^{}$", regex::escape(value));
-                Regex::new(&exact)
-                    .map(Some)
-                    .map_err(|error| error.to_string())
+                Ok(Some(Regex::new(&exact)?))
             }
             (expression, _) => pattern("expression", expression).map(Some),
         }
@@ -87,9 +86,9 @@ impl DropStage {
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self, builder: &StageBuilder) -> Result<Drop, String> {
+    pub(super) fn build(&self, builder: &StageBuilder) -> Result<DropFilter, ComponentError> {
         let sources = self.source.split(',').filter(|source| !source.is_empty());
-        Ok(Drop {
+        Ok(DropFilter {
             regex: self.regex()?,
             sources: sources.map(str::to_owned).collect(),
             separator: match self.separator.as_str() {
@@ -107,7 +106,7 @@ impl DropStage {
 }
 
 /// `stage.drop`, compiled.
-pub(super) struct Drop {
+pub(super) struct DropFilter {
     regex: Option<Regex>,
     sources: Vec<String>,
     separator: String,
@@ -116,8 +115,8 @@ pub(super) struct Drop {
     reason: DropReason,
 }
 
-impl Drop {
-    fn drops(&self, line: &Line) -> bool {
+impl DropFilter {
+    fn drops(&self, line: &PipelineLine) -> bool {
         if self
             .longer_than
             .is_some_and(|limit| line.entry.line.len() as u64 <= limit)
@@ -155,8 +154,8 @@ impl Drop {
     }
 }
 
-impl LineStage for Drop {
-    fn apply(&self, line: &mut Line) -> bool {
+impl LineStage for DropFilter {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         !self.drops(line)
     }
 
@@ -170,12 +169,12 @@ impl SamplingStage {
         if (0.0..=1.0).contains(&self.rate) {
             Ok(())
         } else {
-            Err(("rate", "must be between 0 and 1".to_owned()))
+            Err(ArgumentError::new("rate", "must be between 0 and 1"))
         }
     }
 
-    pub(super) fn build(&self, builder: &StageBuilder) -> Sampling {
-        Sampling {
+    pub(super) fn build(&self, builder: &StageBuilder) -> SamplingFilter {
+        SamplingFilter {
             rate: self.rate,
             reason: builder.drops.of(&self.drop_counter_reason),
         }
@@ -183,13 +182,13 @@ impl SamplingStage {
 }
 
 /// `stage.sampling`.
-pub(super) struct Sampling {
+pub(super) struct SamplingFilter {
     rate: f64,
     reason: DropReason,
 }
 
-impl LineStage for Sampling {
-    fn apply(&self, _: &mut Line) -> bool {
+impl LineStage for SamplingFilter {
+    fn apply(&self, _: &mut PipelineLine) -> bool {
         self.rate >= 1.0 || rand::random::<f64>() < self.rate
     }
 

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use common::{ArgumentError, go_json, go_text};
+use engine::graph::ComponentError;
 use regex::Regex;
 use serde_json::{Map, Value as Json};
 
 use super::{
-    jmespath::Path,
-    line::{Line, Value},
+    jmespath::JmesPath,
+    line::{ExtractedValue, PipelineLine},
     stage::{LineStage, pattern},
 };
 
@@ -32,9 +33,9 @@ pub struct JsonStage {
     source: Option<String>,
 }
 
-pub(super) struct Stage {
+pub(super) struct JsonExtractor {
     drop_malformed: bool,
-    expressions: Vec<(String, Path)>,
+    expressions: Vec<(String, JmesPath)>,
     regex: Option<Regex>,
     source: Option<String>,
 }
@@ -42,26 +43,26 @@ pub(super) struct Stage {
 impl JsonStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.expressions.is_empty() && self.regex.is_empty() {
-            return Err(("expressions", "or regex must be set".to_owned()));
+            return Err(ArgumentError::new("expressions", "or regex must be set"));
         }
         if self.source.as_deref() == Some("") {
-            return Err(("source", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("source", "must not be empty"));
         }
         self.build()
             .map(drop)
-            .map_err(|error| ("expressions", error))
+            .map_err(|error| ArgumentError::new("expressions", error))
     }
 
     fn warnings(&self) -> Option<(&'static str, String)> {
-        Path::dash_warning(&self.expressions).map(|why| ("expressions", why))
+        JmesPath::dash_warning(&self.expressions).map(|why| ("expressions", why))
     }
 
     /// # Errors
     /// Fails if an expression is invalid.
-    pub(super) fn build(&self) -> Result<Stage, String> {
-        Ok(Stage {
+    pub(super) fn build(&self) -> Result<JsonExtractor, ComponentError> {
+        Ok(JsonExtractor {
             drop_malformed: self.drop_malformed,
-            expressions: Path::named(&self.expressions)?,
+            expressions: JmesPath::named(&self.expressions)?,
             regex: match self.regex.as_str() {
                 "" => None,
                 regex => Some(pattern("regex", regex)?),
@@ -71,8 +72,8 @@ impl JsonStage {
     }
 }
 
-impl LineStage for Stage {
-    fn apply(&self, line: &mut Line) -> bool {
+impl LineStage for JsonExtractor {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let Some(text) = line.text(self.source.as_deref()) else {
             return true;
         };
@@ -100,16 +101,16 @@ impl LineStage for Stage {
 }
 
 /// Converts JSON to an extracted value. Arrays and objects become JSON strings.
-pub(super) fn simple(json: &Json) -> Value {
+pub(super) fn simple(json: &Json) -> ExtractedValue {
     match json {
-        Json::Null => Value::Null,
-        Json::Bool(bool) => Value::Bool(*bool),
+        Json::Null => ExtractedValue::Null,
+        Json::Bool(bool) => ExtractedValue::Bool(*bool),
         Json::Number(number) => match (number.as_i64(), number.as_u64()) {
-            (Some(number), _) => Value::Integer(number.into()),
-            (_, Some(number)) => Value::Integer(number.into()),
-            _ => Value::Number(number.as_f64().unwrap_or_default()),
+            (Some(number), _) => ExtractedValue::Integer(number.into()),
+            (_, Some(number)) => ExtractedValue::Integer(number.into()),
+            _ => ExtractedValue::Number(number.as_f64().unwrap_or_default()),
         },
-        Json::String(text) => Value::Text(text.clone()),
-        other => Value::Text(go_json::write(other)),
+        Json::String(text) => ExtractedValue::Text(text.clone()),
+        other => ExtractedValue::Text(go_json::write(other)),
     }
 }

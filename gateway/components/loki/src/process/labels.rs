@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{super::labels::TENANT, line::Line, stage::LineStage};
+use super::{super::labels::TENANT, line::PipelineLine, stage::LineStage};
 use common::ArgumentError;
 
 /// Sets labels from extracted values.
@@ -77,7 +77,7 @@ pub(super) fn check_names<'n>(
     mut names: impl Iterator<Item = &'n String>,
 ) -> Result<(), ArgumentError> {
     if names.any(String::is_empty) {
-        Err(("values", "contains an empty label name".to_owned()))
+        Err(ArgumentError::new("values", "contains an empty label name"))
     } else {
         Ok(())
     }
@@ -85,7 +85,7 @@ pub(super) fn check_names<'n>(
 
 fn check_some(is_empty: bool) -> Result<(), ArgumentError> {
     if is_empty {
-        Err(("values", "must not be empty".to_owned()))
+        Err(ArgumentError::new("values", "must not be empty"))
     } else {
         Ok(())
     }
@@ -107,7 +107,7 @@ impl LabelsStage {
 }
 
 impl LineStage for LabelsStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         for (name, source) in &self.values {
             let source = source.as_deref().filter(|source| !source.is_empty());
             let source = source.unwrap_or(name);
@@ -134,7 +134,7 @@ impl StaticLabelsStage {
 }
 
 impl LineStage for StaticLabelsStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         for (name, value) in &self.values {
             if let Some(value) = value.as_deref().filter(|value| !value.is_empty()) {
                 line.set_label(name, value);
@@ -151,7 +151,7 @@ impl LabelDropStage {
 }
 
 impl LineStage for LabelDropStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         line.retain_labels(|name| !self.values.iter().any(|dropped| dropped == name));
         true
     }
@@ -164,7 +164,7 @@ impl LabelKeepStage {
 }
 
 impl LineStage for LabelKeepStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         line.retain_labels(|name| self.values.iter().any(|kept| kept == name));
         true
     }
@@ -175,17 +175,20 @@ impl TenantStage {
         let given = [&self.label, &self.source, &self.value];
         match given.iter().filter(|text| !text.is_empty()).count() {
             1 => Ok(()),
-            0 => Err(("value", "or label or source must be set".to_owned())),
-            _ => Err((
+            0 => Err(ArgumentError::new(
                 "value",
-                "and label and source are mutually exclusive; set only one".to_owned(),
+                "or label or source must be set",
+            )),
+            _ => Err(ArgumentError::new(
+                "value",
+                "and label and source are mutually exclusive; set only one",
             )),
         }
     }
 }
 
 impl LineStage for TenantStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let tenant = if !self.source.is_empty() {
             line.extracted
                 .text(&self.source)

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use common::ArgumentError;
+use engine::graph::ComponentError;
 use regex::Regex;
 
 use super::{
-    line::Line,
-    stage::{PipelinePass, Stage, StageBuilder, pattern},
+    line::PipelineLine,
+    stage::{PipelinePass, PipelineStage, StageBuilder, pattern},
 };
 
 /// Joins multiple lines, such as a stack trace, into one entry.
@@ -28,7 +29,7 @@ pub struct MultilineStage {
     trim_newlines: bool,
 }
 
-pub(super) struct Multiline {
+pub(super) struct MultilineJoiner {
     number: usize,
     first: Regex,
     lines_max: u64,
@@ -39,19 +40,27 @@ pub(super) struct Multiline {
 impl MultilineStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.firstline.is_empty() {
-            return Err(("firstline", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("firstline", "must not be empty"));
         }
         if self.max_wait_time.is_zero() {
-            return Err(("max_wait_time", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new(
+                "max_wait_time",
+                "must be greater than 0",
+            ));
         }
         let compiled = pattern("firstline", &self.firstline);
-        compiled.map(drop).map_err(|error| ("firstline", error))
+        compiled
+            .map(drop)
+            .map_err(|error| ArgumentError::new("firstline", error))
     }
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self, builder: &mut StageBuilder) -> Result<Multiline, String> {
-        Ok(Multiline {
+    pub(super) fn build(
+        &self,
+        builder: &mut StageBuilder,
+    ) -> Result<MultilineJoiner, ComponentError> {
+        Ok(MultilineJoiner {
             number: builder.joins(),
             first: pattern("firstline", &self.firstline)?,
             lines_max: self.max_lines,
@@ -61,8 +70,8 @@ impl MultilineStage {
     }
 }
 
-impl Stage for Multiline {
-    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
+impl PipelineStage for MultilineJoiner {
+    fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let mut out = Vec::with_capacity(lines.len());
         let mut blocks = pass.blocks(self.number);
         for line in lines {

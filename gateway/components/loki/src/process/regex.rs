@@ -1,10 +1,11 @@
 //! `stage.regex`: extracts values with the named groups of a regular expression.
 
 use common::ArgumentError;
+use engine::graph::ComponentError;
 use regex::{CaptureLocations, Regex};
 
 use super::{
-    line::Line,
+    line::PipelineLine,
     stage::{PipelinePass, pattern},
 };
 
@@ -23,7 +24,7 @@ pub struct RegexStage {
     source: Option<String>,
 }
 
-pub(super) struct Stage {
+pub(super) struct RegexExtractor {
     expression: Regex,
     /// Index and name of each named group.
     groups: Vec<(usize, String)>,
@@ -34,25 +35,25 @@ pub(super) struct Stage {
 impl RegexStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.expression.is_empty() {
-            return Err(("expression", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("expression", "must not be empty"));
         }
         if self.source.as_deref() == Some("") {
-            return Err(("source", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("source", "must not be empty"));
         }
         self.build()
             .map(drop)
-            .map_err(|error| ("expression", error))
+            .map_err(|error| ArgumentError::new("expression", error))
     }
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self) -> Result<Stage, String> {
+    pub(super) fn build(&self) -> Result<RegexExtractor, ComponentError> {
         let expression = pattern("expression", &self.expression)?;
         let names = expression.capture_names().enumerate();
         let groups = names.filter_map(|(group, name)| {
             Some((group, syntax::pattern::group_name(name?).to_owned()))
         });
-        Ok(Stage {
+        Ok(RegexExtractor {
             groups: groups.collect(),
             expression,
             labels_from_groups: self.labels_from_groups,
@@ -61,8 +62,8 @@ impl RegexStage {
     }
 }
 
-impl super::stage::Stage for Stage {
-    fn run(&self, mut lines: Vec<Line>, _: &mut PipelinePass<'_>) -> Vec<Line> {
+impl super::stage::PipelineStage for RegexExtractor {
+    fn run(&self, mut lines: Vec<PipelineLine>, _: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let mut places = self.expression.capture_locations();
         for line in &mut lines {
             line.read(self.source.as_deref(), |line, text| {
@@ -75,9 +76,9 @@ impl super::stage::Stage for Stage {
     }
 }
 
-impl Stage {
+impl RegexExtractor {
     /// Stores the captured groups as extracted values.
-    fn set(&self, line: &mut Line, text: &str, places: &CaptureLocations) {
+    fn set(&self, line: &mut PipelineLine, text: &str, places: &CaptureLocations) {
         for (group, name) in &self.groups {
             let place = places.get(*group);
             let value = place.map_or("", |(start, end)| &text[start..end]);

@@ -3,10 +3,11 @@
 use std::{borrow::Cow, collections::HashMap};
 
 use common::{ArgumentError, template::Template};
+use engine::graph::ComponentError;
 use regex::Regex;
 
 use super::{
-    line::{Extracted, Line},
+    line::{ExtractedValues, PipelineLine},
     stage::{LineStage, pattern},
 };
 
@@ -24,7 +25,7 @@ pub struct TemplateStage {
 }
 
 /// `stage.template`, compiled.
-pub(super) struct Templated {
+pub(super) struct TemplateRenderer {
     source: String,
     template: Template,
 }
@@ -32,15 +33,17 @@ pub(super) struct Templated {
 impl TemplateStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.source.is_empty() {
-            return Err(("source", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("source", "must not be empty"));
         }
-        self.build().map(drop).map_err(|error| ("template", error))
+        self.build()
+            .map(drop)
+            .map_err(|error| ArgumentError::new("template", error))
     }
 
     /// # Errors
     /// Fails if the template is invalid.
-    pub(super) fn build(&self) -> Result<Templated, String> {
-        Ok(Templated {
+    pub(super) fn build(&self) -> Result<TemplateRenderer, ComponentError> {
+        Ok(TemplateRenderer {
             source: self.source.clone(),
             template: Template::new(&self.template)?,
         })
@@ -48,15 +51,15 @@ impl TemplateStage {
 }
 
 /// Converts extracted values to template data, with spare capacity for `Value` and `Entry`.
-fn data(extracted: &Extracted) -> Vec<(&str, Cow<'_, str>)> {
+fn data(extracted: &ExtractedValues) -> Vec<(&str, Cow<'_, str>)> {
     let mut data = Vec::with_capacity(extracted.iter().count() + 2);
     let values = extracted.iter();
     data.extend(values.filter_map(|(name, value)| Some((name, value.text()?))));
     data
 }
 
-impl LineStage for Templated {
-    fn apply(&self, line: &mut Line) -> bool {
+impl LineStage for TemplateRenderer {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let mut data = data(&line.extracted);
         if let Some(value) = line.extracted.text(&self.source) {
             data.push(("Value", value));
@@ -88,7 +91,7 @@ pub struct ReplaceStage {
 }
 
 /// `stage.replace`, compiled.
-pub(super) struct Replace {
+pub(super) struct RegexReplacer {
     expression: Regex,
     template: Template,
     source: Option<String>,
@@ -97,20 +100,20 @@ pub(super) struct Replace {
 impl ReplaceStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.expression.is_empty() {
-            return Err(("expression", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("expression", "must not be empty"));
         }
         if let Err(error) = Template::new(&self.replace) {
-            return Err(("replace", error));
+            return Err(ArgumentError::new("replace", error));
         }
         self.build()
             .map(drop)
-            .map_err(|error| ("expression", error))
+            .map_err(|error| ArgumentError::new("expression", error))
     }
 
     /// # Errors
     /// Fails if the regular expression or the template is invalid.
-    pub(super) fn build(&self) -> Result<Replace, String> {
-        Ok(Replace {
+    pub(super) fn build(&self) -> Result<RegexReplacer, ComponentError> {
+        Ok(RegexReplacer {
             expression: pattern("expression", &self.expression)?,
             template: Template::new(&self.replace)?,
             source: Some(self.source.clone()).filter(|source| !source.is_empty()),
@@ -118,13 +121,13 @@ impl ReplaceStage {
     }
 }
 
-impl Replace {
+impl RegexReplacer {
     /// Returns the rewritten text and the replacement for each captured string.
     fn replaced(
         &self,
         text: &str,
-        extracted: &Extracted,
-    ) -> Result<(String, HashMap<String, String>), String> {
+        extracted: &ExtractedValues,
+    ) -> Result<(String, HashMap<String, String>), ComponentError> {
         let mut data = data(extracted);
         let values = data.len();
         let mut out = String::new();
@@ -148,8 +151,8 @@ impl Replace {
     }
 }
 
-impl LineStage for Replace {
-    fn apply(&self, line: &mut Line) -> bool {
+impl LineStage for RegexReplacer {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let Some(text) = line.text(self.source.as_deref()) else {
             return true;
         };

@@ -2,7 +2,7 @@
 
 use super::{
     super::labels::{is_name, sanitize},
-    line::{Extracted, Line},
+    line::{ExtractedValues, PipelineLine},
     stage::LineStage,
 };
 use common::ArgumentError;
@@ -43,13 +43,15 @@ pub struct WindowsEventStage {
 fn name(
     key: &str,
     can_be: fn(&str) -> bool,
-    extracted: &Extracted,
+    extracted: &ExtractedValues,
     [drops_invalid, overwrites]: [bool; 2],
 ) -> Option<String> {
-    let mut name = match can_be(key) {
-        true => key.to_owned(),
-        false if drops_invalid => return None,
-        false => sanitize(key),
+    let mut name = if can_be(key) {
+        key.to_owned()
+    } else if drops_invalid {
+        return None;
+    } else {
+        sanitize(key)
     };
     if !overwrites && extracted.get(&name).is_some() {
         name.push_str("_extracted");
@@ -63,13 +65,13 @@ impl EventLogMessageStage {
             Ok(())
         } else {
             let reason = format!("is {:?}, which is not a valid label name", self.source);
-            Err(("source", reason))
+            Err(ArgumentError::new("source", reason))
         }
     }
 }
 
 impl LineStage for EventLogMessageStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let values = &mut line.extracted;
         let Some(message) = values.get(&self.source) else {
             return true;
@@ -93,13 +95,13 @@ impl LineStage for EventLogMessageStage {
 impl WindowsEventStage {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.source.is_empty() {
-            Err(("source", "must not be empty".to_owned()))
+            Err(ArgumentError::new("source", "must not be empty"))
         } else {
             Ok(())
         }
     }
 
-    fn set(&self, values: &mut Extracted, key: &str, value: &str) {
+    fn set(&self, values: &mut ExtractedValues, key: &str, value: &str) {
         let key = key.replace(['\t', '\r', '\n', ' '], "");
         let settings = [self.drop_invalid_labels, self.overwrite_existing];
         // As in Alloy, any non-empty key is valid here.
@@ -109,7 +111,7 @@ impl WindowsEventStage {
         }
     }
 
-    fn section(&self, values: &mut Extracted, section: &str) {
+    fn section(&self, values: &mut ExtractedValues, section: &str) {
         let lines: Vec<&str> = section.split("\r\n").collect();
         let mut prefix = "";
         let mut at = 0;
@@ -143,7 +145,7 @@ impl WindowsEventStage {
 }
 
 impl LineStage for WindowsEventStage {
-    fn apply(&self, line: &mut Line) -> bool {
+    fn apply(&self, line: &mut PipelineLine) -> bool {
         let values = &mut line.extracted;
         let Some(message) = values.get(&self.source) else {
             return true;

@@ -14,15 +14,17 @@
 use std::{collections::HashMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Batch, Context, Effects, Loki, Payload, QueueKey, RefusalKind, Signal, Stream, With},
+    batch::{
+        Batch, Context, Effects, Loki, Payload, QueueKey, RefusalKind, Signal, Stream, WithEffects,
+    },
     delivery::{Intake, body_of, record_of},
 };
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     Component,
-    line::Line,
+    line::PipelineLine,
     pending_blocks::PendingBlocks,
     run,
     stage::PipelinePass,
@@ -36,8 +38,11 @@ const ROUND_BYTES: usize = 1 << 20;
 /// be loading from disk.
 const READ_GRACE: Duration = Duration::from_millis(50);
 
+/// Added to the current time at shutdown, so that every pending block is due.
+const AFTER_ALL_DEADLINES: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
 /// Processes the queued lines of one tenant.
-pub(super) struct Worker {
+pub(super) struct TenantWorker {
     component: Arc<Component>,
     intake: Intake,
     key: QueueKey,
@@ -56,7 +61,7 @@ pub(super) struct Worker {
 }
 
 /// Consecutive records with the same context.
-struct Round {
+struct RecordBatch {
     context: Context,
     records: Vec<(wal::Position, Loki)>,
     /// Arrival time of the last record.
@@ -65,7 +70,7 @@ struct Round {
 
 /// The result of a round.
 #[derive(Default)]
-struct RoundOutput {
+struct BatchOutput {
     loki: Option<Loki>,
     /// New records for held lines.
     appends: Vec<(wal::Queue, wal::Record)>,
@@ -74,7 +79,7 @@ struct RoundOutput {
     done: Vec<wal::Position>,
 }
 
-impl Worker {
+impl TenantWorker {
     pub(super) fn new(component: Arc<Component>, key: QueueKey, queue: wal::Queue) -> Self {
         Self {
             intake: Intake::behind_backlog(&component.ctx),
@@ -105,7 +110,7 @@ impl Worker {
             let is_idle = entries.is_empty();
             let mut rounds = self.rounds(entries)?;
             if rounds.is_empty() {
-                rounds.push(Round {
+                rounds.push(RecordBatch {
                     context: self.context(),
                     records: Vec::new(),
                     arrived: Instant::now(),
@@ -113,7 +118,9 @@ impl Worker {
             }
             for round in rounds {
                 // The WAL returns records in arrival order.
-                let known = if is_idle || self.is_caught_up() {
+                let known = if is_idle && self.component.ctx.services().shutdown().is_draining() {
+                    Instant::now() + AFTER_ALL_DEADLINES
+                } else if is_idle || self.is_caught_up() {
                     Instant::now()
                 } else {
                     round.arrived
@@ -139,7 +146,7 @@ impl Worker {
         self.queue.pending_records() <= self.open
     }
 
-    /// Reads the next records. Returns none if a block becomes due first.
+    /// Reads the next records. Returns none if a block becomes due first, or shutdown begins.
     async fn read(&mut self, reader: &mut wal::Reader) -> Result<Vec<wal::Entry>, wal::Error> {
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -151,9 +158,11 @@ impl Worker {
                     None => reader.next().await?,
                     Some(due) => {
                         let until = due.max(Instant::now() + READ_GRACE);
-                        match timeout_at(until, reader.next()).await {
-                            Ok(entry) => entry?,
-                            Err(_) => break,
+                        tokio::select! {
+                            biased;
+                            entry = reader.next() => entry?,
+                            () = sleep_until(until) => break,
+                            () = self.component.ctx.services().shutdown().flush_due() => break,
                         }
                     }
                 },
@@ -166,11 +175,11 @@ impl Worker {
     }
 
     /// Decodes records into rounds, skipping those whose lines this worker already holds.
-    fn rounds(&mut self, entries: Vec<wal::Entry>) -> Result<Vec<Round>, String> {
-        let mut rounds: Vec<Round> = Vec::new();
+    fn rounds(&mut self, entries: Vec<wal::Entry>) -> Result<Vec<RecordBatch>, String> {
+        let mut rounds: Vec<RecordBatch> = Vec::new();
         for entry in entries {
             let (context, body) = body_of(&self.key, &entry.record)?;
-            let lines = StoredLines::read(&body)?;
+            let lines = StoredLines::read(&body).map_err(|error| error.to_string())?;
             if let Some(first) = self.written.remove(&lines.known_as) {
                 match self.waiting.get_mut(&first) {
                     Some(position) => *position = Some(entry.position),
@@ -193,7 +202,7 @@ impl Worker {
                     round.records.push(record);
                     round.arrived = arrived;
                 }
-                _ => rounds.push(Round {
+                _ => rounds.push(RecordBatch {
                     context,
                     records: vec![record],
                     arrived,
@@ -204,13 +213,13 @@ impl Worker {
     }
 
     /// Runs a round through the stages, flushing the blocks that were due by `known`.
-    fn process(&mut self, round: Round, known: Instant) -> RoundOutput {
+    fn process(&mut self, round: RecordBatch, known: Instant) -> BatchOutput {
         let (sets, mut lines) = (Rc::default(), Vec::new());
         let mut records: Vec<(Range<usize>, wal::Position, Loki)> = Vec::new();
         for (position, loki) in round.records {
             let first = self.next;
             for stream in loki.streams() {
-                lines.extend(Line::of(stream, &sets, self.next));
+                lines.extend(PipelineLine::of(stream, &sets, self.next));
                 self.next += stream.entries.len();
             }
             records.push((first..self.next, position, loki));
@@ -220,10 +229,10 @@ impl Worker {
         self.pending_blocks.begin(&firsts, self.next, times);
         let mut pass = PipelinePass::new(&mut self.pending_blocks, sets);
         let loki = run(&self.component.pipeline, lines, &mut pass);
-        let mut outcome = RoundOutput {
+        let mut outcome = BatchOutput {
             effects: self.component.effects(&self.key.tenant, pass),
             loki: Some(loki).filter(|loki| loki.entries() > 0),
-            ..RoundOutput::default()
+            ..BatchOutput::default()
         };
         for (lines, position, loki) in records {
             let rest = self.rest(&loki, lines.start);
@@ -273,17 +282,17 @@ impl Worker {
     async fn forward(
         &mut self,
         context: Context,
-        outcome: RoundOutput,
+        outcome: BatchOutput,
         stop: &CancellationToken,
     ) -> bool {
-        let RoundOutput {
+        let BatchOutput {
             loki,
             appends,
             effects,
             done,
         } = outcome;
         let mut payload = loki.unwrap_or_else(|| Loki::new(Vec::new()));
-        let mut with = With {
+        let mut with = WithEffects {
             consumer: self.component.outputs.clone(),
             appends,
             effects,

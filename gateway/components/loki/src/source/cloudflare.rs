@@ -33,8 +33,8 @@ use common::{
 };
 use engine::{
     batch::{Entry, Labels, Loki},
-    graph::{self, ComponentContext, Health},
-    relabel::Rules,
+    graph::{self, ComponentContext, ComponentError, Health},
+    relabel::RelabelRules,
 };
 use futures::future::try_join_all;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::AUTHORIZATION};
@@ -47,10 +47,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     super::LogsReceiver,
-    labeler::Labeler,
-    outlet::{Attached, Outlet, Refused},
-    positions::Positions,
+    labeler::EntryLabeler,
+    positions::PositionStore,
     positions_file,
+    source_output::{AttachedState, PipelineRefused, SourceOutput},
 };
 use crate::{now, text};
 
@@ -138,17 +138,20 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.pull_range < Duration::from_secs(1) || self.pull_range > RANGE_MAX {
-            return Err(("pull_range", "must be between 1s and 1h".to_owned()));
+            return Err(ArgumentError::new(
+                "pull_range",
+                "must be between 1s and 1h",
+            ));
         }
         if self.workers == 0 {
-            return Err(("workers", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new("workers", "must be greater than 0"));
         }
         let fields = self.fields();
-        let fields = fields.map_err(|why| ("fields_type", why))?;
+        let fields = fields.map_err(|why| ArgumentError::new("fields_type", why))?;
         if fields.is_empty() {
-            Err((
+            Err(ArgumentError::new(
                 "additional_fields",
-                "must not be empty when fields_type is \"custom\"".to_owned(),
+                "must not be empty when fields_type is \"custom\"",
             ))
         } else {
             Ok(())
@@ -195,7 +198,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let client = HttpClient::new(&HttpClientArguments {
             proxy_from_environment: true,
             ..HttpClientArguments::default()
@@ -211,20 +214,20 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let Arguments {
             labels, zone_id, ..
         } = &self.arguments;
         let log = self.ctx.services().log();
-        let positions = Positions::open(log, self.ctx.id(), ["nanoseconds"]).await?;
+        let positions = PositionStore::open(log, self.ctx.id(), ["nanoseconds"]).await?;
         let position = positions.of(xxh3_64(zone_id.as_bytes()).max(1))?;
-        let mut labeler = Labeler::with_job(&self.ctx, labels, Rules::default());
+        let mut labeler = EntryLabeler::with_job(&self.ctx, labels, RelabelRules::default());
         labeler.begin();
-        let zone = Zone {
+        let zone = ZonePoller {
             api: env::var("ALLOY_CLOUDFLARE_API_URL").unwrap_or_else(|_| API.to_owned()),
             fields: self.arguments.fields()?,
             labels: labeler.finish().unwrap_or_default(),
-            outlet: Outlet::new(&self.ctx, &self.arguments.forward_to),
+            outlet: SourceOutput::new(&self.ctx, &self.arguments.forward_to),
             entries: counter(
                 &self.ctx,
                 "loki_source_cloudflare_target_entries",
@@ -279,19 +282,19 @@ fn unix_time() -> Duration {
 }
 
 /// Fetches the logs of one zone.
-struct Zone<'z> {
+struct ZonePoller<'z> {
     component: &'z Component,
     api: String,
     fields: String,
     labels: Arc<Labels>,
-    outlet: Outlet,
+    outlet: SourceOutput,
     entries: Counter,
     last_end: Gauge,
 }
 
-impl Zone<'_> {
+impl ZonePoller<'_> {
     /// Fetches a time range, sorted by timestamp.
-    async fn fetch(&self, from: Duration, until: Duration) -> Result<Vec<Entry>, String> {
+    async fn fetch(&self, from: Duration, until: Duration) -> Result<Vec<Entry>, ComponentError> {
         let parts = parts(from, until, self.component.arguments.workers);
         let parts = parts
             .into_iter()
@@ -301,7 +304,11 @@ impl Zone<'_> {
         Ok(lines)
     }
 
-    async fn fetch_range(&self, from: Duration, until: Duration) -> Result<Vec<Entry>, String> {
+    async fn fetch_range(
+        &self,
+        from: Duration,
+        until: Duration,
+    ) -> Result<Vec<Entry>, ComponentError> {
         let Component {
             arguments, client, ..
         } = self.component;
@@ -338,7 +345,7 @@ impl Zone<'_> {
                     );
                     return Ok(Vec::new());
                 }
-                Err(format!("Cloudflare returned {status}: {message}"))
+                Err(format!("Cloudflare returned {status}: {message}").into())
             }
         }
     }
@@ -361,12 +368,12 @@ impl Zone<'_> {
                     tally.add(change);
                 }
             } else {
-                let attached = Attached {
+                let attached = AttachedState {
                     notes,
-                    ..Attached::default()
+                    ..AttachedState::default()
                 };
                 let forwarded = self.outlet.forward(loki, attached).await;
-                forwarded.unwrap_or_else(Refused::skip);
+                forwarded.unwrap_or_else(PipelineRefused::skip);
                 self.entries.inc_by(count);
             }
             if is_last {

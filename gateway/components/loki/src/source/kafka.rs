@@ -29,20 +29,20 @@ use std::{
 use common::{
     ArgumentError, azure,
     blocks::http_client::TlsConfig,
-    kafka::{Access, check_brokers, keep_reading, wanted, with_password},
+    kafka::{KafkaConnectionConfig, check_brokers, keep_reading, wanted, with_password},
     meters::counter,
 };
 use engine::{
     batch::{Entry, Labels, Loki},
-    graph::{self, ComponentContext, Health},
-    relabel::Rules,
+    graph::{self, ComponentContext, ComponentError, Health},
+    relabel::RelabelRules,
 };
 use kafka::{
-    balance::Strategy,
-    cluster::{End, Partition},
-    consumer::{self, Fetch, Options, Reader},
-    records::{Read, Record},
-    sasl::Sasl,
+    balance::AssignmentStrategy,
+    cluster::{PartitionEnd, PartitionId},
+    consumer::{self, ConsumerOptions, FetchLimits, RecordHandler},
+    records::{ConsumedRecord, FetchedRecords},
+    sasl::SaslMechanism,
 };
 use prometheus_client::metrics::counter::Counter;
 use syntax::Secret;
@@ -52,9 +52,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     super::LogsReceiver,
     UniqueTimestamps,
-    labeler::Labeler,
-    outlet::{Attached, Drops, Outlet, Refused},
-    positions::{Position, Positions},
+    labeler::EntryLabeler,
+    positions::{PositionStore, TargetPosition},
+    source_output::{AttachedState, Drops, PipelineRefused, SourceOutput},
 };
 
 /// Maximum fetch size. Each fetch is one WAL commit.
@@ -91,7 +91,7 @@ pub struct Arguments {
     /// `__meta_kafka_message_offset` and `__meta_kafka_message_key`, which is `none` for records
     /// without a key.
     #[attr(default)]
-    relabel_rules: Rules,
+    relabel_rules: RelabelRules,
     /// Whether to use the record's timestamp instead of the time at which it is read.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
@@ -101,13 +101,13 @@ pub struct Arguments {
     version: String,
     /// Configures authentication with the brokers.
     #[block(default)]
-    authentication: Authentication,
+    authentication: AuthenticationBlock,
 }
 
 /// Configures authentication with the brokers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Authentication {
+pub struct AuthenticationBlock {
     /// Authentication type: `none`, `ssl` or `sasl`.
     #[attr(default = "none")]
     r#type: String,
@@ -154,17 +154,18 @@ pub struct OAuthConfig {
     token_provider: String,
 }
 
-impl Authentication {
+impl AuthenticationBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.r#type.as_str() {
             "" | "none" | "ssl" => Ok(()),
             "sasl" => {
                 let sasl = self.sasl_config.sasl();
-                sasl.map(drop).map_err(|why| ("sasl_config", why))
+                sasl.map(drop)
+                    .map_err(|why| ArgumentError::new("sasl_config", why))
             }
             other => {
                 let why = format!("is {other:?}, expected \"none\", \"ssl\" or \"sasl\"");
-                Err(("type", why))
+                Err(ArgumentError::new("type", why))
             }
         }
     }
@@ -180,7 +181,7 @@ impl Authentication {
 }
 
 impl SaslConfig {
-    fn sasl(&self) -> Result<Sasl, String> {
+    fn sasl(&self) -> Result<SaslMechanism, ComponentError> {
         let mechanism = match self.mechanism.as_str() {
             "" => "PLAIN",
             mechanism => mechanism,
@@ -188,50 +189,53 @@ impl SaslConfig {
         if mechanism != "OAUTHBEARER" {
             let password = self.password.as_ref().map_or("", Secret::expose);
             let sasl = with_password(mechanism, &self.user, password);
-            return sasl.map_err(|why| format!("mechanism {why}, or \"OAUTHBEARER\""));
+            return Ok(sasl.map_err(|why| format!("mechanism {why}, or \"OAUTHBEARER\""))?);
         }
         match &self.oauth_config {
             Some(config) if config.token_provider == "azure" => {
-                azure::tokens(&config.scopes).map(Sasl::Token)
+                Ok(azure::tokens(&config.scopes).map(SaslMechanism::Token)?)
             }
             Some(config) => Err(format!(
                 "oauth_config.token_provider {:?} is not supported: use \"azure\"",
                 config.token_provider
-            )),
-            None => Err("mechanism \"OAUTHBEARER\" requires an oauth_config block".to_owned()),
+            )
+            .into()),
+            None => Err("mechanism \"OAUTHBEARER\" requires an oauth_config block".into()),
         }
     }
 }
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        check_brokers(&self.brokers).map_err(|why| ("brokers", why))?;
+        check_brokers(&self.brokers).map_err(|why| ArgumentError::new("brokers", why))?;
         if self.topics.is_empty() {
-            return Err(("topics", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("topics", "must not be empty"));
         }
-        wanted(&self.topics).map_err(|why| ("topics", why))?;
-        self.strategy().map(drop).map_err(|why| ("assignor", why))
+        wanted(&self.topics).map_err(|why| ArgumentError::new("topics", why))?;
+        self.strategy()
+            .map(drop)
+            .map_err(|why| ArgumentError::new("assignor", why))
     }
 
-    fn strategy(&self) -> Result<Strategy, String> {
+    fn strategy(&self) -> Result<AssignmentStrategy, String> {
         let strategy = match self.assignor.as_str() {
-            "" => Some(Strategy::Range),
-            name => Strategy::named(name),
+            "" => Some(AssignmentStrategy::Range),
+            name => AssignmentStrategy::named(name),
         };
         strategy
-            .filter(|strategy| *strategy != Strategy::CooperativeSticky)
+            .filter(|strategy| *strategy != AssignmentStrategy::CooperativeSticky)
             .ok_or_else(|| {
                 let name = &self.assignor;
                 format!("is {name:?}, expected \"range\", \"roundrobin\" or \"sticky\"")
             })
     }
 
-    fn options(&self) -> Result<Options, String> {
+    fn options(&self) -> Result<ConsumerOptions, ComponentError> {
         let group = match self.group_id.as_str() {
             "" => "promtail",
             group => group,
         };
-        Ok(Options {
+        Ok(ConsumerOptions {
             group: group.to_owned(),
             instance: None,
             wanted: wanted(&self.topics)?,
@@ -240,8 +244,8 @@ impl Arguments {
             heartbeat_interval: Duration::from_secs(3),
             rebalance_timeout: Duration::from_secs(60),
             commit_interval: Duration::from_secs(1),
-            initial: End::Earliest,
-            fetch: Fetch {
+            initial: PartitionEnd::Earliest,
+            fetch: FetchLimits {
                 bytes_min: 1,
                 wait_max: Duration::from_millis(500),
                 bytes_max: FETCH_BYTES,
@@ -251,20 +255,20 @@ impl Arguments {
         })
     }
 
-    fn access(&self) -> Result<Access, String> {
+    fn access(&self) -> Result<KafkaConnectionConfig, ComponentError> {
         let authentication = &self.authentication;
         let tls = authentication.tls().map(|tls| {
             let client = tls.client(&[])?;
-            Ok::<_, String>((client, tls.server_name()))
+            Ok::<_, ComponentError>((client, tls.server_name()))
         });
         let sasl = match authentication.r#type.as_str() {
             "sasl" => Some(authentication.sasl_config.sasl()?),
             _ => None,
         };
-        Ok(Access {
+        Ok(KafkaConnectionConfig {
             tls: tls.transpose()?,
             sasl,
-            ..Access::new(&self.brokers, "corten")
+            ..KafkaConnectionConfig::new(&self.brokers, "corten")
         })
     }
 }
@@ -283,7 +287,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that invalid ones fail the reload.
         arguments.access()?;
         Ok(Self { arguments, ctx })
@@ -293,7 +297,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let read = || {
             let (component, stop) = (self.clone(), stop.clone());
             async move { component.read(&stop).await }
@@ -305,48 +309,48 @@ impl graph::Component for Component {
 
 impl Component {
     /// Consumes until cancelled or until the connection to the cluster fails.
-    async fn read(&self, stop: &CancellationToken) -> Result<(), String> {
+    async fn read(&self, stop: &CancellationToken) -> Result<(), ComponentError> {
         let cluster = self.arguments.access()?.cluster();
         let options = self.arguments.options()?;
-        let lines = Lines::new(self, &options.group).await?;
+        let lines = RecordConverter::new(self, &options.group).await?;
         let ended = consumer::run(&cluster, &options, &lines, stop).await;
-        ended.map_err(|error| error.to_string())
+        Ok(ended.map_err(|error| error.to_string())?)
     }
 }
 
 /// Converts records to entries.
-struct Lines {
+struct RecordConverter {
     ctx: ComponentContext,
     group: String,
-    outlet: Outlet,
+    outlet: SourceOutput,
     keeps_time: bool,
-    positions: Positions<2>,
-    state: Mutex<State>,
+    positions: PositionStore<2>,
+    state: Mutex<ConverterState>,
     entries: Counter,
 }
 
-struct State {
-    labeler: Labeler,
+struct ConverterState {
+    labeler: EntryLabeler,
     times: UniqueTimestamps,
     /// This consumer's member ID.
     member: String,
-    positions: BTreeMap<Partition, Position<2>>,
+    positions: BTreeMap<PartitionId, TargetPosition<2>>,
 }
 
-impl Lines {
-    async fn new(component: &Component, group: &str) -> Result<Self, String> {
+impl RecordConverter {
+    async fn new(component: &Component, group: &str) -> Result<Self, ComponentError> {
         let Component { arguments, ctx } = component;
         let (labels, rules) = (&arguments.labels, arguments.relabel_rules.clone());
         let names = ["committed", "taken"];
-        let positions = Positions::open(ctx.services().log(), ctx.id(), names).await?;
+        let positions = PositionStore::open(ctx.services().log(), ctx.id(), names).await?;
         Ok(Self {
             ctx: ctx.clone(),
             group: group.to_owned(),
-            outlet: Outlet::new(ctx, &arguments.forward_to),
+            outlet: SourceOutput::new(ctx, &arguments.forward_to),
             keeps_time: arguments.use_incoming_timestamp,
             positions,
-            state: Mutex::new(State {
-                labeler: Labeler::with_job(ctx, labels, rules),
+            state: Mutex::new(ConverterState {
+                labeler: EntryLabeler::with_job(ctx, labels, rules),
                 times: UniqueTimestamps::default(),
                 member: String::new(),
                 positions: BTreeMap::new(),
@@ -359,12 +363,12 @@ impl Lines {
         })
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
+    fn state(&self) -> std::sync::MutexGuard<'_, ConverterState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the WAL metadata updates that move a partition's position to `next`.
-    fn notes(&self, partition: &Partition, next: i64) -> Vec<(wal::PersistentCounter, u64)> {
+    fn notes(&self, partition: &PartitionId, next: i64) -> Vec<(wal::PersistentCounter, u64)> {
         let state = self.state();
         let Some(position) = state.positions.get(partition) else {
             return Vec::new();
@@ -373,7 +377,7 @@ impl Lines {
         position.to([committed, next.cast_unsigned()])
     }
 
-    fn gather(&self, read: Vec<(Partition, Read)>) -> (Loki, Drops) {
+    fn gather(&self, read: Vec<(PartitionId, FetchedRecords)>) -> (Loki, Drops) {
         let mut state = self.state();
         let state = &mut *state;
         state.times.catch_up();
@@ -406,10 +410,10 @@ impl Lines {
 
 /// Returns an entry's labels, or `None` if relabeling drops it.
 fn labels(
-    state: &mut State,
+    state: &mut ConverterState,
     group: &str,
-    partition: &Partition,
-    record: &Record,
+    partition: &PartitionId,
+    record: &ConsumedRecord,
 ) -> Option<Arc<Labels>> {
     let has_rules = state.labeler.has_rules();
     let set = state.labeler.begin();
@@ -429,8 +433,8 @@ fn labels(
     state.labeler.finish()
 }
 
-impl Reader for Lines {
-    fn assigned(&self, member: &str, partitions: &[Partition]) {
+impl RecordHandler for RecordConverter {
+    fn assigned(&self, member: &str, partitions: &[PartitionId]) {
         self.state().member = member.to_owned();
         let partitions = partitions.len();
         tracing::info!(partitions, member, "joined the consumer group");
@@ -439,8 +443,8 @@ impl Reader for Lines {
         )));
     }
 
-    fn start(&self, partition: &Partition, committed: Option<i64>) -> Option<i64> {
-        let Partition { topic, number } = partition;
+    fn start(&self, partition: &PartitionId, committed: Option<i64>) -> Option<i64> {
+        let PartitionId { topic, number } = partition;
         let key = xxh3_64(format!("{}\0{topic}\0{number}", self.group).as_bytes());
         match self.positions.of(key.max(1)) {
             Ok(position) => {
@@ -459,7 +463,7 @@ impl Reader for Lines {
         }
     }
 
-    async fn take(&self, read: Vec<(Partition, Read)>) {
+    async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {
         let notes = read.iter();
         let notes = notes.flat_map(|(partition, read)| self.notes(partition, read.next));
         let notes: Vec<(wal::PersistentCounter, u64)> = notes.collect();
@@ -471,17 +475,17 @@ impl Reader for Lines {
             }
             return;
         }
-        let attached = Attached {
+        let attached = AttachedState {
             notes,
             drops,
-            ..Attached::default()
+            ..AttachedState::default()
         };
         let forwarded = self.outlet.forward(loki, attached).await;
-        forwarded.unwrap_or_else(Refused::skip);
+        forwarded.unwrap_or_else(PipelineRefused::skip);
         self.entries.inc_by(lines);
     }
 
-    fn committed(&self, partition: &Partition, next: i64) {
+    fn committed(&self, partition: &PartitionId, next: i64) {
         let state = self.state();
         if let Some(position) = state.positions.get(partition)
             && let Some([_, taken]) = position.get()
@@ -518,8 +522,11 @@ mod tests {
     fn check(more: &str) -> Result<(), String> {
         let text = format!("brokers = [\"a:9092\"]\nforward_to = []\n{more}");
         let arguments = decode::<Arguments>(&text)?;
-        arguments.options()?;
-        arguments.access().map(drop)
+        arguments.options().map_err(|error| error.to_string())?;
+        arguments
+            .access()
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
     #[test]

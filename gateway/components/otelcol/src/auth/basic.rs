@@ -23,9 +23,10 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use common::ArgumentError;
 use engine::{
     batch::Metadata,
-    graph::{self, ComponentContext, Health},
+    graph::{self, ComponentContext, ComponentError, Health},
 };
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
 use syntax::Secret;
@@ -35,9 +36,9 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::{
         DebugMetrics,
-        handler::{ClientAuth, Handler, HandlerExports, ServerAuth},
+        handler::{AuthHandler, ClientAuth, HandlerExports, ServerAuth},
     },
-    users::{self, TenantRules, Users},
+    users::{self, TenantRules, UserRegistry},
 };
 
 /// How long the content of a credentials file is cached. It is short enough for rotation, and long
@@ -78,7 +79,7 @@ pub struct Arguments {
     debug_metrics: Option<DebugMetrics>,
     /// The users that receivers accept.
     #[block]
-    htpasswd: Option<Htpasswd>,
+    htpasswd: Option<HtpasswdBlock>,
 }
 
 /// The credentials that exporters send. Files take precedence over values, and are read again when
@@ -114,7 +115,7 @@ impl ClientBlock {
 /// Users in `htpasswd` format, one `name:password` per line. Passwords can be plain text, or
 /// bcrypt, MD5, SHA-1, SHA-256 crypt or SHA-512 crypt hashes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Htpasswd {
+pub struct HtpasswdBlock {
     /// Path of an htpasswd file. Changes take effect within a few seconds, without a reload.
     #[attr(file)]
     file: Option<String>,
@@ -123,7 +124,7 @@ pub struct Htpasswd {
     inline: Option<Secret>,
 }
 
-impl Htpasswd {
+impl HtpasswdBlock {
     /// The error for an htpasswd block without users.
     fn no_users_error(&self) -> String {
         match self.file.as_ref().filter(|path| !path.is_empty()) {
@@ -136,7 +137,7 @@ impl Htpasswd {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let Self {
             username,
             password,
@@ -146,20 +147,20 @@ impl Arguments {
         } = self;
         if self.delegates.is_some() && self.users_are_tenants == Some(false) {
             let reason = "has no effect with users_are_tenants = false; remove one of them";
-            return Err(("delegates", reason.to_owned()));
+            return Err(ArgumentError::new("delegates", reason));
         }
         let mut patterns = self.delegates.iter().flatten();
         if let Some(pattern) = patterns.find(|pattern| pattern.trim_end_matches('*').contains('*'))
         {
             let reason =
                 format!("has the invalid pattern {pattern:?}: * is only allowed at the end");
-            return Err(("delegates", reason));
+            return Err(ArgumentError::new("delegates", reason));
         }
         // An unset environment variable evaluates to an empty string.
         let has_username = username.as_ref().is_some_and(|name| !name.is_empty());
         let has_password = expose(password.as_ref()).is_some_and(|text| !text.is_empty());
         if has_username && !has_password {
-            return Err(("username", "needs a password".to_owned()));
+            return Err(ArgumentError::new("username", "needs a password"));
         }
         if htpasswd.is_some() {
             return Ok(());
@@ -170,11 +171,11 @@ impl Arguments {
                     Some(_) => "is empty",
                     None => "is not set: add a client_auth or htpasswd block",
                 };
-                Err(("username", reason.to_owned()))
+                Err(ArgumentError::new("username", reason))
             }
             Some(block) if block.is_empty() => {
                 let reason = "has no credentials: username and password are empty";
-                Err(("client_auth", reason.to_owned()))
+                Err(ArgumentError::new("client_auth", reason))
             }
             _ => Ok(()),
         }
@@ -186,33 +187,34 @@ impl Arguments {
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
-    users: Arc<Users>,
-    handler: Handler,
+    users: Arc<UserRegistry>,
+    handler: AuthHandler,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        let client = Client::new(&arguments)?.map(|client| Arc::new(client) as Arc<dyn ClientAuth>);
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let client = BasicCredentials::new(&arguments)?
+            .map(|client| Arc::new(client) as Arc<dyn ClientAuth>);
         let rules = TenantRules {
             users_are_tenants: arguments
                 .users_are_tenants
                 .unwrap_or(arguments.htpasswd.is_some() || arguments.delegates.is_some()),
             delegates: arguments.delegates.clone(),
         };
-        let users = Arc::new(Users::new(ctx.id().clone(), rules));
+        let users = Arc::new(UserRegistry::new(ctx.id().clone(), rules));
         let file = arguments.htpasswd_file().map(read_file).transpose()?;
         users.replace(&arguments.users(file.as_deref().unwrap_or_default())?);
         if let Some(htpasswd) = &arguments.htpasswd
             && users.is_empty()
         {
-            return Err(htpasswd.no_users_error());
+            return Err(htpasswd.no_users_error().into());
         }
         let server = (!users.is_empty()).then(|| users.clone() as Arc<dyn ServerAuth>);
         Ok(Self {
-            handler: Handler::auth(ctx.id(), client, server),
+            handler: AuthHandler::auth(ctx.id(), client, server),
             arguments,
             ctx,
             users,
@@ -225,7 +227,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         match self.arguments.htpasswd_file() {
             Some(path) => drop(stop.run_until_cancelled(self.watch(path)).await),
             None => stop.cancelled().await,
@@ -296,24 +298,24 @@ fn read_file(path: &str) -> Result<String, String> {
     std::fs::read_to_string(path).map_err(|error| format!("cannot read {path}: {error}"))
 }
 
-struct Client {
-    username: Text,
-    password: Text,
+struct BasicCredentials {
+    username: ReloadableValue,
+    password: ReloadableValue,
 }
 
-impl Client {
+impl BasicCredentials {
     fn new(arguments: &Arguments) -> Result<Option<Self>, String> {
         let (username, password) = match &arguments.client_auth {
             Some(block) => (
-                Text::new(block.username_file.as_ref(), block.username.as_deref()),
-                Text::new(
+                ReloadableValue::new(block.username_file.as_ref(), block.username.as_deref()),
+                ReloadableValue::new(
                     block.password_file.as_ref(),
                     expose(block.password.as_ref()),
                 ),
             ),
             None => (
-                Text::new(None, arguments.username.as_deref()),
-                Text::new(None, expose(arguments.password.as_ref())),
+                ReloadableValue::new(None, arguments.username.as_deref()),
+                ReloadableValue::new(None, expose(arguments.password.as_ref())),
             ),
         };
         match (username, password) {
@@ -329,7 +331,7 @@ fn expose(secret: Option<&Secret>) -> Option<&str> {
     secret.map(Secret::expose)
 }
 
-impl ClientAuth for Client {
+impl ClientAuth for BasicCredentials {
     fn apply(&self, _metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
         let pair = format!("{}:{}", self.username.get()?, self.password.get()?);
         let mut value = HeaderValue::try_from(format!("Basic {}", BASE64_STANDARD.encode(pair)))
@@ -345,12 +347,12 @@ impl ClientAuth for Client {
 }
 
 /// A configured value, or the content of a file that may change.
-enum Text {
+enum ReloadableValue {
     Given(String),
     File(PathBuf, Mutex<Option<(Instant, String)>>),
 }
 
-impl Text {
+impl ReloadableValue {
     fn new(file: Option<&String>, text: Option<&str>) -> Option<Self> {
         let file = file.filter(|path| !path.is_empty());
         match file {
@@ -401,14 +403,14 @@ mod tests {
             password: username.map(|_| Secret::new("sesame")),
             client_auth: None,
             debug_metrics: None,
-            htpasswd: inline.map(|text| Htpasswd {
+            htpasswd: inline.map(|text| HtpasswdBlock {
                 file: None,
                 inline: Some(Secret::new(text)),
             }),
         }
     }
 
-    fn build(arguments: Arguments) -> Result<Component, String> {
+    fn build(arguments: Arguments) -> Result<Component, ComponentError> {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         graph::Component::build(arguments, ComponentContext::alone("test", services))
     }
@@ -487,7 +489,7 @@ mod tests {
 
     #[test]
     fn htpasswd_without_users_is_rejected() {
-        let empty = |text| build(arguments(None, Some(text))).unwrap_err();
+        let empty = |text| build(arguments(None, Some(text))).unwrap_err().to_string();
         assert!(empty("").contains("set file, or inline"));
         assert!(empty("\n# bob:sesame\n").contains("has no users"));
         let folder = tempfile::tempdir().unwrap();
@@ -495,8 +497,8 @@ mod tests {
         std::fs::write(&path, "\n").unwrap();
         let mut arguments = arguments(None, Some(""));
         let file = Some(path.display().to_string());
-        arguments.htpasswd = Some(Htpasswd { file, inline: None });
-        let refusal = build(arguments.clone()).unwrap_err();
+        arguments.htpasswd = Some(HtpasswdBlock { file, inline: None });
+        let refusal = build(arguments.clone()).unwrap_err().to_string();
         assert!(refusal.contains(path.to_str().unwrap()), "{refusal}");
         // The deprecated `username` and `password` count as a user.
         arguments.username = Some("bob".to_owned());
@@ -512,7 +514,7 @@ mod tests {
             password: None,
             ..arguments(Some("bob"), None)
         };
-        assert_eq!(lonely.check().unwrap_err().0, "username");
+        assert_eq!(lonely.check().unwrap_err().argument, "username");
         let half = ClientBlock {
             password: Some(Secret::new("x")),
             password_file: None,
@@ -523,18 +525,18 @@ mod tests {
             client_auth: Some(half),
             ..arguments(None, None)
         };
-        assert!(Client::new(&half).is_err());
+        assert!(BasicCredentials::new(&half).is_err());
     }
 
     #[test]
     fn credential_files_are_read_on_demand() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("password");
-        let text = Text::new(Some(&path.display().to_string()), Some("given")).unwrap();
+        let text = ReloadableValue::new(Some(&path.display().to_string()), Some("given")).unwrap();
         assert!(text.get().unwrap_err().contains("cannot read"));
         std::fs::write(&path, "first\n").unwrap();
         assert_eq!(text.get().as_deref(), Ok("first"));
-        if let Text::File(_, cell) = &text {
+        if let ReloadableValue::File(_, cell) = &text {
             let old = Instant::now() - FILE_AGE;
             *cell.lock().unwrap() = Some((old, "first".to_owned()));
         }

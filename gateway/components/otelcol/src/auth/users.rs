@@ -16,8 +16,13 @@ use http::{HeaderMap, header::AUTHORIZATION};
 
 use super::{
     super::handler::{Identity, ServerAuth, attribute_key},
-    htpasswd::Password,
+    htpasswd::StoredPassword,
 };
+
+/// A line of a user list is malformed. Holds the line number, because the line may be a secret.
+#[derive(Debug, thiserror::Error)]
+#[error("line {0} is not name:password")]
+pub(super) struct LineError(u32);
 
 /// How logins relate to tenants.
 #[derive(Debug)]
@@ -30,16 +35,16 @@ pub(super) struct TenantRules {
 
 /// The users that receivers accept.
 #[derive(Debug)]
-pub(super) struct Users {
+pub(super) struct UserRegistry {
     component: Arc<str>,
     rules: TenantRules,
-    table: RwLock<Table>,
+    table: RwLock<UserTable>,
     has_warned: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Table {
-    passwords: HashMap<String, Arc<Password>>,
+struct UserTable {
+    passwords: HashMap<String, Arc<StoredPassword>>,
     /// The users' own tenants.
     tenants: HashSet<Tenant>,
 }
@@ -48,18 +53,18 @@ struct Table {
 ///
 /// # Errors
 /// If a line has no colon. The line is not quoted, because it may be a password.
-pub(super) fn parse(text: &str) -> Result<Vec<(&str, &str)>, String> {
+pub(super) fn parse(text: &str) -> Result<Vec<(&str, &str)>, LineError> {
     let lines = text.lines().map(str::trim).zip(1..);
     let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
     lines
         .map(|(line, number): (&str, u32)| {
             let entry = line.split_once(':');
-            entry.ok_or_else(|| format!("line {number} is not name:password"))
+            entry.ok_or(LineError(number))
         })
         .collect()
 }
 
-impl Users {
+impl UserRegistry {
     pub(super) fn new(component: Arc<str>, rules: TenantRules) -> Self {
         Self {
             component,
@@ -72,10 +77,10 @@ impl Users {
     /// Replaces all users. The last entry for a name wins, and unchanged entries keep their cached
     /// checks.
     pub(super) fn replace(&self, entries: &[(&str, &str)]) {
-        let mut new = Table::default();
+        let mut new = UserTable::default();
         for &(name, written) in entries {
             let unchanged = self.password(name).filter(|old| old.is_written_as(written));
-            let password = unchanged.unwrap_or_else(|| Password::new(written));
+            let password = unchanged.unwrap_or_else(|| StoredPassword::new(written));
             new.passwords.insert(name.to_owned(), password);
             new.tenants.insert(Tenant::sanitize(name));
         }
@@ -94,16 +99,16 @@ impl Users {
         is_right.then(|| vec![(attribute_key("username"), name.to_owned())])
     }
 
-    fn password(&self, name: &str) -> Option<Arc<Password>> {
+    fn password(&self, name: &str) -> Option<Arc<StoredPassword>> {
         self.table().passwords.get(name).cloned()
     }
 
-    fn table(&self) -> RwLockReadGuard<'_, Table> {
+    fn table(&self) -> RwLockReadGuard<'_, UserTable> {
         self.table.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl ServerAuth for Users {
+impl ServerAuth for UserRegistry {
     fn authenticate<'a>(
         &'a self,
         headers: &'a HeaderMap,
@@ -147,12 +152,12 @@ impl ServerAuth for Users {
 mod tests {
     use super::*;
 
-    fn users(lines: &str, delegates: Option<&[&str]>) -> Users {
+    fn users(lines: &str, delegates: Option<&[&str]>) -> UserRegistry {
         let rules = TenantRules {
             users_are_tenants: true,
             delegates: delegates.map(|names| names.iter().map(|name| (*name).to_owned()).collect()),
         };
-        let users = Users::new("test".into(), rules);
+        let users = UserRegistry::new("test".into(), rules);
         users.replace(&parse(lines).unwrap());
         users
     }
@@ -189,7 +194,7 @@ mod tests {
     #[test]
     fn malformed_line_is_reported_by_number() {
         assert_eq!(
-            parse("a:b\n\nsesame").unwrap_err(),
+            parse("a:b\n\nsesame").unwrap_err().to_string(),
             "line 3 is not name:password"
         );
     }

@@ -25,7 +25,7 @@ use connectors::host_info::HostInfo;
 use engine::graph::ComponentContext;
 
 use super::{
-    super::{DebugMetrics, Output},
+    super::{DebugMetrics, OutputBlock},
     aggregation::{self, AggregationArguments},
 };
 
@@ -41,7 +41,7 @@ pub struct Arguments {
     metrics_flush_interval: Duration,
     /// Where to send the metrics.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -50,12 +50,12 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.host_identifiers.is_empty() {
-            return Err(("host_identifiers", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("host_identifiers", "must not be empty"));
         }
         if self.metrics_flush_interval.is_zero() {
-            Err((
+            Err(ArgumentError::new(
                 "metrics_flush_interval",
-                "must be greater than 0".to_owned(),
+                "must be greater than 0",
             ))
         } else {
             Ok(())
@@ -74,7 +74,7 @@ impl AggregationArguments for Arguments {
         self.metrics_flush_interval
     }
 
-    fn output(&self) -> &Output {
+    fn output(&self) -> &OutputBlock {
         &self.output
     }
 }

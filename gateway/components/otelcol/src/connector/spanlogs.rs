@@ -25,7 +25,7 @@ use std::sync::Arc;
 use common::clock;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, ComponentContext, Fanout},
+    graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use protos::{
     Signal,
@@ -38,7 +38,7 @@ use protos::{
 };
 
 use super::{
-    super::{ConsumerHandle, Output, exporter::debug::text::plain, logfmt},
+    super::{ConsumerHandle, OutputBlock, exporter::debug::text::plain, logfmt},
     derived::forward,
 };
 
@@ -74,15 +74,15 @@ pub struct Arguments {
     spans: bool,
     /// Overrides the keys of the standard fields.
     #[block(default)]
-    overrides: Overrides,
+    overrides: OverridesBlock,
     /// Where to send the logs.
     #[block]
-    output: Output,
+    output: OutputBlock,
 }
 
 /// The keys of the standard fields.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Overrides {
+pub struct OverridesBlock {
     /// Key for the span duration.
     #[attr(default = "dur")]
     duration_key: String,
@@ -103,7 +103,7 @@ pub struct Overrides {
     trace_id_key: String,
 }
 
-impl Default for Overrides {
+impl Default for OverridesBlock {
     fn default() -> Self {
         Self {
             duration_key: "dur".to_owned(),
@@ -136,7 +136,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let output = arguments.output.outputs(&ctx).of(Signal::Logs).clone();
         Ok(Self {
             ctx,
@@ -455,7 +455,7 @@ mod tests {
     #[test]
     fn empty_overrides_block_has_default_keys() {
         let arguments: Arguments = decode("overrides { }\noutput { }").unwrap();
-        assert_eq!(arguments.overrides, Overrides::default());
+        assert_eq!(arguments.overrides, OverridesBlock::default());
     }
 
     #[test]

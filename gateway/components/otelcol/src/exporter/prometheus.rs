@@ -32,13 +32,13 @@ use engine::{
         Batch, ConsumeFuture, Consumer, Otlp, Payload, Prometheus, Refusal, RefusalKind, Signal,
         Staged,
     },
-    graph::{self, ComponentContext, Fanout},
+    graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use prometheus_client::metrics::counter::Counter;
 use protos::prometheus::from_otlp::{Converted, Converter, Dropped, OUTPUT_BYTES_MAX, Options};
 use tokio_util::sync::CancellationToken;
 
-use self::cache::{SeriesCache, Transaction};
+use self::cache::{CacheTransaction, SeriesCache};
 use super::super::{ConsumerHandle, DebugMetrics};
 
 /// Arguments of `otelcol.exporter.prometheus`.
@@ -90,7 +90,7 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.gc_frequency.is_zero() {
-            Err(("gc_frequency", "must be greater than 0".to_owned()))
+            Err(ArgumentError::new("gc_frequency", "must be greater than 0"))
         } else {
             Ok(())
         }
@@ -135,7 +135,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             options: arguments.options(),
             outputs: fanout(&arguments.forward_to).of(&ctx),
@@ -160,7 +160,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
@@ -173,12 +173,12 @@ impl graph::Component for Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.convert_batch(batch))
     }
 }
 
 impl Component {
-    async fn take(&self, mut batch: Batch) -> Result<Staged, Refusal> {
+    async fn convert_batch(&self, mut batch: Batch) -> Result<Staged, Refusal> {
         let tenant = batch.context.tenant.clone();
         let (signal, items) = (batch.signal(), batch.items());
         if signal != Signal::Metrics {
@@ -195,18 +195,17 @@ impl Component {
             written,
             dropped,
         } = converted;
-        let mut staged = match body.is_empty() {
-            true => Staged::nothing(),
-            false => {
-                // The source's reservation only covers the original request.
-                let memory = self.ctx.services().memory();
-                let reservation = memory
-                    .reserve(body.len() as u64)
-                    .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?;
-                batch.context.reservation = Some(Arc::new(reservation));
-                batch.payload = Payload::Prometheus(Prometheus::new(body.into(), written));
-                self.outputs.consume(batch).await?
-            }
+        let mut staged = if body.is_empty() {
+            Staged::nothing()
+        } else {
+            // The source's reservation only covers the original request.
+            let memory = self.ctx.services().memory();
+            let reservation = memory
+                .reserve(body.len() as u64)
+                .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?;
+            batch.context.reservation = Some(Arc::new(reservation));
+            batch.payload = Payload::Prometheus(Prometheus::new(body.into(), written));
+            self.outputs.consume(batch).await?
         };
         transaction.commit();
         staged.effects.add(&self.forwarded, written.items());
@@ -240,7 +239,7 @@ impl Component {
     fn convert(
         &self,
         otlp: &Otlp,
-        transaction: &mut Transaction<'_>,
+        transaction: &mut CacheTransaction<'_>,
     ) -> Result<Converted, Refusal> {
         let bytes = otlp
             .bytes()

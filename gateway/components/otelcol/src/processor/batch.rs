@@ -32,10 +32,10 @@ use std::{
 use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Merging, Metadata, Refusal, RefusalKind},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 
-use super::super::{ConsumerHandle, DebugMetrics, Output, output::Outputs};
+use super::super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
 
 /// Default maximum number of items per request.
 const SEND_BATCH_MAX_SIZE: u32 = 3000;
@@ -65,7 +65,7 @@ pub struct Arguments {
     timeout: Duration,
     /// Where to send the data.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -78,7 +78,7 @@ impl Arguments {
                 "must not be less than send_batch_size = {}",
                 self.send_batch_size
             );
-            return Err(("send_batch_max_size", reason));
+            return Err(ArgumentError::new("send_batch_max_size", reason));
         }
         let mut seen = HashSet::new();
         match self
@@ -86,7 +86,10 @@ impl Arguments {
             .iter()
             .find(|key| !seen.insert(key.to_ascii_lowercase()))
         {
-            Some(twice) => Err(("metadata_keys", format!("contains {twice:?} twice"))),
+            Some(twice) => Err(ArgumentError::new(
+                "metadata_keys",
+                format!("contains {twice:?} twice"),
+            )),
             None => Ok(()),
         }
     }
@@ -113,15 +116,15 @@ pub struct Component {
     ctx: ComponentContext,
     merging: Merging,
     metadata_keys: Vec<String>,
-    combinations: Combinations,
-    outputs: Outputs,
+    combinations: MetadataCombinations,
+    outputs: SignalRouter,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let merging = Merging {
             items: arguments.send_batch_size.into(),
             items_max: arguments.max_size().into(),
@@ -131,7 +134,7 @@ impl graph::Component for Component {
         Ok(Self {
             ctx,
             merging,
-            combinations: Combinations::new(arguments.metadata_cardinality_limit),
+            combinations: MetadataCombinations::new(arguments.metadata_cardinality_limit),
             metadata_keys: arguments.metadata_keys,
             outputs,
         })
@@ -163,12 +166,12 @@ impl Consumer for Component {
 /// The metadata combinations seen so far. They are never evicted, so a client that keeps sending
 /// new ones hits the limit instead of exhausting memory.
 #[derive(Debug)]
-struct Combinations {
+struct MetadataCombinations {
     limit: usize,
     seen: Mutex<HashSet<Metadata>>,
 }
 
-impl Combinations {
+impl MetadataCombinations {
     fn new(limit: u32) -> Self {
         Self {
             limit: limit as usize,
@@ -212,7 +215,7 @@ mod tests {
 
     #[test]
     fn metadata_cardinality_is_limited() {
-        let combinations = Combinations::new(2);
+        let combinations = MetadataCombinations::new(2);
         for value in ["a", "b", "a"] {
             assert_eq!(combinations.admit(&metadata(value)), Ok(()));
         }
@@ -222,7 +225,7 @@ mod tests {
             (RefusalKind::Invalid, false)
         );
         assert_eq!(combinations.admit(&Metadata::default()), Ok(()));
-        let unbounded = Combinations::new(0);
+        let unbounded = MetadataCombinations::new(0);
         assert!((0..100).all(|n| unbounded.admit(&metadata(&n.to_string())).is_ok()));
     }
 
@@ -234,7 +237,7 @@ mod tests {
             send_batch_max_size: Some(0),
             send_batch_size: 10,
             timeout: Duration::from_millis(200),
-            output: Output::default(),
+            output: OutputBlock::default(),
             debug_metrics: None,
         };
         assert_eq!(good.check(), Ok(()));
@@ -242,7 +245,7 @@ mod tests {
             send_batch_max_size: Some(9),
             ..good.clone()
         };
-        assert_eq!(small.check().unwrap_err().0, "send_batch_max_size");
+        assert_eq!(small.check().unwrap_err().argument, "send_batch_max_size");
         for (size, max) in [(10, 3000), (10_000, 10_000)] {
             let large = Arguments {
                 send_batch_size: size,
@@ -256,6 +259,6 @@ mod tests {
             metadata_keys: twice,
             ..good
         };
-        assert_eq!(twice.check().unwrap_err().0, "metadata_keys");
+        assert_eq!(twice.check().unwrap_err().argument, "metadata_keys");
     }
 }

@@ -24,13 +24,13 @@ use std::{sync::Arc, time::Duration};
 use common::{ArgumentError, clock};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
-use protos::Totals;
+use protos::RunningTotals;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
     series::{PendingChange, TenantStates, convert, forward, lock},
 };
 
@@ -47,7 +47,7 @@ pub struct Arguments {
     max_streams: u64,
     /// Where to send the metrics.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -56,7 +56,7 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.max_stale.is_zero() {
-            Err(("max_stale", "must be greater than 0".to_owned()))
+            Err(ArgumentError::new("max_stale", "must be greater than 0"))
         } else {
             Ok(())
         }
@@ -76,7 +76,7 @@ pub struct Component {
     ctx: ComponentContext,
     max_stale: Duration,
     series_max: usize,
-    tenants: Arc<TenantStates<Totals>>,
+    tenants: Arc<TenantStates<RunningTotals>>,
     output: Arc<dyn Consumer>,
 }
 
@@ -84,8 +84,8 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        let outputs: Outputs = arguments.output.outputs(&ctx);
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let outputs: SignalRouter = arguments.output.outputs(&ctx);
         Ok(Self::new(&arguments, ctx, Arc::new(outputs)))
     }
 
@@ -99,7 +99,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.tenants.sweep(self.max_stale, stop).await;
         Ok(())
     }

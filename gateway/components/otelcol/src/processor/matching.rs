@@ -1,7 +1,7 @@
 //! The `include` and `exclude` blocks, which select the items that a processor modifies.
 
 use common::ArgumentError;
-use engine::relabel::search;
+use engine::relabel::{PatternError, search};
 use protos::{
     AttributeValue, Attributes, LogRecord, Metric, Resource, Scope, Signal, Span, edit::Encoded,
 };
@@ -81,12 +81,12 @@ pub(super) struct AttributeBlock {
 impl AttributeBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.key.is_empty() {
-            return Err(("key", "must not be empty".to_owned()));
+            return Err(ArgumentError::new("key", "must not be empty"));
         }
         match &self.value {
             Some(value) if encode(value).is_none() => {
                 let reason = "must be a string, a number or a boolean";
-                Err(("value", reason.to_owned()))
+                Err(ArgumentError::new("value", reason))
             }
             _ => Ok(()),
         }
@@ -155,9 +155,9 @@ const NO_SERVICE: &str = "<nil-service-name>";
 
 /// Selects the items of one signal.
 #[derive(Debug)]
-pub(super) struct Selection {
-    include: Option<Matcher>,
-    exclude: Option<Matcher>,
+pub(super) struct ItemSelection {
+    include: Option<CompiledMatcher>,
+    exclude: Option<CompiledMatcher>,
 }
 
 /// The match state after checking an item's resource or scope.
@@ -169,7 +169,7 @@ pub(super) struct MatchState {
     exclude: bool,
 }
 
-impl Selection {
+impl ItemSelection {
     /// Compiles the selection for one signal.
     ///
     /// # Errors
@@ -181,8 +181,9 @@ impl Selection {
     ) -> Result<Self, ArgumentError> {
         let compile = |name, block: Option<&MatchBlock>| match block {
             None => Ok(None),
-            Some(block) => Matcher::new(signal, block)
-                .map_err(|error| (name, format!("cannot be applied to {signal}: {error}"))),
+            Some(block) => CompiledMatcher::new(signal, block).map_err(|error| {
+                ArgumentError::new(name, format!("cannot be applied to {signal}: {error}"))
+            }),
         };
         Ok(Self {
             include: compile("include", include)?,
@@ -210,7 +211,11 @@ impl Selection {
             .is_some_and(|open| !open.exclude)
     }
 
-    fn narrow(&self, open: MatchState, matches: impl Fn(&Matcher) -> bool) -> Option<MatchState> {
+    fn narrow(
+        &self,
+        open: MatchState,
+        matches: impl Fn(&CompiledMatcher) -> bool,
+    ) -> Option<MatchState> {
         let include = open.include && self.include.as_ref().is_none_or(&matches);
         include.then(|| MatchState {
             include,
@@ -221,16 +226,16 @@ impl Selection {
 
 /// A match block, compiled for a signal.
 #[derive(Debug)]
-struct Matcher {
+struct CompiledMatcher {
     services: Option<StringMatcher>,
     resources: Vec<AttributeMatcher>,
     libraries: Vec<(StringMatcher, Option<StringMatcher>)>,
-    item: Item,
+    item: ItemConditions,
 }
 
 /// The conditions on the log record, span or metric itself.
 #[derive(Debug)]
-enum Item {
+enum ItemConditions {
     Log {
         bodies: Option<StringMatcher>,
         severity_texts: Option<StringMatcher>,
@@ -245,14 +250,16 @@ enum Item {
     Metric(StringMatcher),
 }
 
-impl Matcher {
+impl CompiledMatcher {
     /// Returns `None` if the block has no conditions for the signal.
     fn new(signal: Signal, block: &MatchBlock) -> Result<Option<Self>, String> {
         block.check_arguments(signal)?;
         let by = block.match_type;
         let texts = |list: &[String]| match list {
             [] => Ok(None),
-            list => StringMatcher::new(by, list).map(Some),
+            list => StringMatcher::new(by, list)
+                .map(Some)
+                .map_err(|error| error.to_string()),
         };
         let wanted = |blocks: &[AttributeBlock]| -> Result<Vec<AttributeMatcher>, String> {
             blocks
@@ -266,10 +273,10 @@ impl Matcher {
                 services: None,
                 resources: Vec::new(),
                 libraries: Vec::new(),
-                item: Item::Metric(names),
+                item: ItemConditions::Metric(names),
             }));
         }
-        let library = |block: &LibraryBlock| -> Result<_, String> {
+        let library = |block: &LibraryBlock| -> Result<_, PatternError> {
             let version = block.version.as_ref().map(std::slice::from_ref);
             let version = version
                 .map(|version| StringMatcher::new(by, version))
@@ -281,13 +288,13 @@ impl Matcher {
         };
         let attributes = wanted(&block.attributes)?;
         let item = match signal {
-            Signal::Logs => Item::Log {
+            Signal::Logs => ItemConditions::Log {
                 bodies: texts(&block.log_bodies)?,
                 severity_texts: texts(&block.log_severity_texts)?,
                 severity: block.log_severity.clone(),
                 attributes,
             },
-            _ => Item::Span {
+            _ => ItemConditions::Span {
                 names: texts(&block.span_names)?,
                 kinds: texts(&block.span_kinds)?,
                 attributes,
@@ -300,7 +307,8 @@ impl Matcher {
                 .libraries
                 .iter()
                 .map(library)
-                .collect::<Result<_, _>>()?,
+                .collect::<Result<_, _>>()
+                .map_err(|error| error.to_string())?,
             item,
         }))
     }
@@ -325,7 +333,7 @@ impl Matcher {
     }
 }
 
-impl Item {
+impl ItemConditions {
     fn matches(&self, entry: &[u8]) -> bool {
         let is = |texts: &Option<StringMatcher>, text: &str| {
             texts.as_ref().is_none_or(|texts| texts.matches(text))
@@ -435,13 +443,13 @@ pub(super) enum StringMatcher {
 }
 
 impl StringMatcher {
-    pub(super) fn new(by: MatchType, list: &[String]) -> Result<Self, String> {
+    pub(super) fn new(by: MatchType, list: &[String]) -> Result<Self, PatternError> {
         match by {
             MatchType::Strict => Ok(Self::Same(list.to_vec())),
             MatchType::Regexp => {
                 let patterns = list.iter().map(|source| search(source));
                 let patterns = patterns.collect::<Result<_, _>>();
-                patterns.map(Self::Found).map_err(|error| error.to_string())
+                patterns.map(Self::Found)
             }
         }
     }

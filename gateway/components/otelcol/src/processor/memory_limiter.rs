@@ -27,11 +27,11 @@ use std::{sync::Arc, time::Duration};
 use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, RefusalKind},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use syntax::ByteSize;
 
-use super::super::{ConsumerHandle, DebugMetrics, Output, output::Outputs};
+use super::super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
 
 /// The Collector rounds memory limits down to this unit.
 const MEBIBYTE: u64 = 1 << 20;
@@ -71,7 +71,7 @@ pub struct Arguments {
     spike_limit_percentage: u32,
     /// Where to send the data.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -79,7 +79,7 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        let refuse = |field, reason: &str| Err((field, reason.to_owned()));
+        let refuse = |field, reason: &str| Err(ArgumentError::new(field, reason));
         if self.check_interval.is_zero() {
             return refuse("check_interval", "must be greater than 0");
         }
@@ -131,7 +131,10 @@ impl Arguments {
         ] {
             if ceiling < floor {
                 let hard = name.replace("soft", "hard");
-                return Err((name, format!("must not be less than {hard}")));
+                return Err(ArgumentError::new(
+                    name,
+                    format!("must not be less than {hard}"),
+                ));
             }
         }
         for (floor, ceiling, name) in [
@@ -148,7 +151,10 @@ impl Arguments {
         ] {
             if !ceiling.is_zero() && ceiling < floor {
                 let min = name.replace("max", "min");
-                return Err((name, format!("must not be less than {min}")));
+                return Err(ArgumentError::new(
+                    name,
+                    format!("must not be less than {min}"),
+                ));
             }
         }
         Ok(())
@@ -180,14 +186,14 @@ pub struct Exports {
 pub struct Component {
     ctx: ComponentContext,
     arguments: Arguments,
-    outputs: Outputs,
+    outputs: SignalRouter,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs = arguments.output.outputs(&ctx);
         Ok(Self {
             ctx,
@@ -226,7 +232,9 @@ fn admit(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result<(), R
     }
     if own > threshold {
         // The batch alone exceeds the limit, so a retry could never succeed.
-        let message = format!("memory limit: {own} bytes in one request, {threshold} allowed");
+        let message = format!(
+            "memory limit exceeded: the request needs {own} bytes, and the limit is {threshold}"
+        );
         return Err(Refusal {
             kind: RefusalKind::TooLarge,
             reason: "too_large",
@@ -234,7 +242,8 @@ fn admit(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result<(), R
         });
     }
     let retry_after = arguments.check_interval.max(Refusal::RETRY_AFTER);
-    let message = format!("memory limit: {used} bytes in use, {threshold} allowed");
+    let message =
+        format!("memory limit exceeded: {used} bytes are in use, and the limit is {threshold}");
     let kind = RefusalKind::Unavailable { retry_after };
     Err(Refusal {
         kind,
@@ -258,7 +267,7 @@ mod tests {
             min_gc_interval_when_soft_limited: Duration::from_secs(10),
             spike_limit: ByteSize(spike),
             spike_limit_percentage: percentages.1,
-            output: Output::default(),
+            output: OutputBlock::default(),
             debug_metrics: None,
         }
     }
@@ -278,21 +287,21 @@ mod tests {
             (arguments(0, 0, (80, 0)), "spike_limit_percentage"),
             (arguments(0, 0, (80, 80)), "spike_limit_percentage"),
         ] {
-            let refused = arguments.check().err().map_or("", |(field, _)| field);
+            let refused = arguments.check().err().map_or("", |error| error.argument);
             assert_eq!(refused, field, "{arguments:?}");
         }
         let never = Arguments {
             check_interval: Duration::ZERO,
             ..arguments(10 * mib, 0, (0, 0))
         };
-        assert_eq!(never.check().unwrap_err().0, "check_interval");
+        assert_eq!(never.check().unwrap_err().argument, "check_interval");
         let below = Duration::from_secs(1);
         let soft = Arguments {
             max_gc_interval_when_soft_limited: below,
             ..arguments(10 * mib, 0, (0, 0))
         };
         assert_eq!(
-            soft.check().unwrap_err().0,
+            soft.check().unwrap_err().argument,
             "max_gc_interval_when_soft_limited"
         );
     }

@@ -24,7 +24,7 @@ use std::{borrow::Cow, sync::Arc};
 use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
     relabel::search,
 };
 use protos::{
@@ -35,9 +35,9 @@ use protos::{
 use regex::Regex;
 
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output},
-    edited::{Edited, rewrite},
-    matching::{MatchBlock, Selection},
+    super::{ConsumerHandle, DebugMetrics, OutputBlock},
+    edited::{EditedRequest, rewrite},
+    matching::{ItemSelection, MatchBlock},
 };
 
 /// The field numbers of a span's name and status.
@@ -62,7 +62,7 @@ pub struct Arguments {
     status: Option<StatusBlock>,
     /// Where to send the spans. Logs and metrics are refused.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -103,7 +103,7 @@ pub struct ToAttributes {
 pub struct StatusBlock {
     /// Status code: `Ok`, `Error` or `Unset`.
     #[attr]
-    code: Code,
+    code: SpanStatusCode,
     /// Status description. Allowed only with the code `Error`.
     #[attr(default)]
     description: String,
@@ -111,7 +111,7 @@ pub struct StatusBlock {
 
 /// A span status code.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Code {
+pub enum SpanStatusCode {
     /// No status.
     #[keyword("Unset")]
     Unset,
@@ -127,7 +127,7 @@ impl ToAttributes {
     fn check(&self) -> Result<(), ArgumentError> {
         self.patterns()
             .map(drop)
-            .map_err(|reason| ("rules", reason))
+            .map_err(|reason| ArgumentError::new("rules", reason))
     }
 
     fn patterns(&self) -> Result<Vec<Regex>, String> {
@@ -138,9 +138,12 @@ impl ToAttributes {
 }
 
 impl StatusBlock {
-    fn check(&self) -> Result<(), (&'static str, &'static str)> {
-        if self.code != Code::Error && !self.description.is_empty() {
-            Err(("description", "is allowed only with the code Error"))
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.code != SpanStatusCode::Error && !self.description.is_empty() {
+            Err(ArgumentError::new(
+                "description",
+                "is allowed only with the code Error",
+            ))
         } else {
             Ok(())
         }
@@ -151,7 +154,7 @@ impl StatusBlock {
         if !self.description.is_empty() {
             write::bytes(&mut status, 2, self.description.as_bytes());
         }
-        if self.code != Code::Unset {
+        if self.code != SpanStatusCode::Unset {
             write::varint(&mut status, 3, self.code as u64);
         }
         status
@@ -170,13 +173,13 @@ impl Arguments {
         if !has_name && self.status.is_none() {
             let reason =
                 "or status must specify a change: from_attributes, to_attributes or a code";
-            return Err(("name", reason.to_owned()));
+            return Err(ArgumentError::new("name", reason));
         }
         self.selection().map(drop)
     }
 
-    fn selection(&self) -> Result<Selection, ArgumentError> {
-        Selection::new(Signal::Traces, self.include.as_ref(), self.exclude.as_ref())
+    fn selection(&self) -> Result<ItemSelection, ArgumentError> {
+        ItemSelection::new(Signal::Traces, self.include.as_ref(), self.exclude.as_ref())
     }
 }
 
@@ -189,9 +192,9 @@ pub struct Exports {
 }
 
 /// The `otelcol.processor.span` component.
-pub type Component = Processing<Editor>;
+pub type Component = ProcessorComponent<SpanEditor>;
 
-impl Processor for Editor {
+impl Processor for SpanEditor {
     type Arguments = Arguments;
     type Exports = Exports;
 
@@ -199,7 +202,7 @@ impl Processor for Editor {
         Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         Self::compile(arguments)
     }
 
@@ -223,15 +226,15 @@ impl Processor for Editor {
         let items = batch.items();
         rewrite(batch, ctx, |_, body| {
             let body = self.edit(body)?;
-            Some(Edited { body, items })
+            Some(EditedRequest { body, items })
         })
     }
 }
 
 /// The compiled span modifications.
 #[derive(Debug)]
-pub struct Editor {
-    selection: Selection,
+pub struct SpanEditor {
+    selection: ItemSelection,
     from_attributes: Vec<String>,
     separator: String,
     rules: Vec<Regex>,
@@ -240,10 +243,9 @@ pub struct Editor {
     status: Option<Vec<u8>>,
 }
 
-impl Editor {
-    fn compile(arguments: Arguments) -> Result<Self, String> {
-        let wrong = |(argument, reason): (&str, String)| format!("{argument} {reason}");
-        let selection = arguments.selection().map_err(wrong)?;
+impl SpanEditor {
+    fn compile(arguments: Arguments) -> Result<Self, ComponentError> {
+        let selection = arguments.selection()?;
         let name = arguments.name.unwrap_or_default();
         let rules = name.to_attributes.as_ref().map(ToAttributes::patterns);
         let is = |flag: fn(&ToAttributes) -> bool| name.to_attributes.as_ref().is_some_and(flag);
@@ -371,7 +373,7 @@ mod tests {
 
     /// Returns the span after processing.
     fn changed(text: &str, span: &Value) -> Value {
-        let editor = Editor::compile(arguments(text).unwrap()).unwrap();
+        let editor = SpanEditor::compile(arguments(text).unwrap()).unwrap();
         let request = json!({"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]});
         let request = request.to_string();
         let body = json::to_protobuf(Signal::Traces, request.as_bytes(), &Budget::default());

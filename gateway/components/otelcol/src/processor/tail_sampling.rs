@@ -31,7 +31,7 @@
 mod arguments;
 mod conditions;
 mod journal;
-mod meters;
+mod metrics;
 mod policies;
 mod recent;
 mod traces;
@@ -51,20 +51,20 @@ use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
     delivery::{Backlog, Intake},
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
 };
 use protos::Signal;
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    conditions::Conditions,
-    meters::SamplingMetrics,
-    policies::Policies,
-    traces::Rules,
-    worker::{SharedState, Worker},
+    conditions::PolicyConditions,
+    metrics::SamplingMetrics,
+    policies::SamplingPolicies,
+    traces::DecisionSettings,
+    worker::{SamplingWorker, SharedState},
 };
 use super::super::{
-    ConsumerHandle, DebugMetrics, Output,
+    ConsumerHandle, DebugMetrics, OutputBlock,
     sharing::{Key, Keys, Sharing},
 };
 
@@ -110,13 +110,13 @@ pub struct Arguments {
     decision_cache: BTreeMap<String, u64>,
     /// A sampling policy.
     #[block(name = "policy", min = 1)]
-    policies: Vec<arguments::Policy>,
+    policies: Vec<arguments::PolicyBlock>,
     /// Routes spans to the cluster node that owns their trace. This block is specific to Corten.
     #[block]
-    clustering: Option<Clustering>,
+    clustering: Option<ClusteringBlock>,
     /// Where to send the spans of sampled traces.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -124,7 +124,7 @@ pub struct Arguments {
 
 /// Configures sharding of traces in a cluster.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Clustering {
+pub struct ClusteringBlock {
     /// Whether to shard traces by trace ID. Without a cluster, all traces are decided locally.
     #[attr]
     enabled: bool,
@@ -135,7 +135,7 @@ const NOT_SAMPLED_CACHE: &str = "non_sampled_cache_size";
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        let refuse = |argument, why: &str| Err((argument, why.to_owned()));
+        let refuse = |argument, why: &str| Err(ArgumentError::new(argument, why));
         if self.decision_wait < Duration::from_millis(1) {
             return refuse("decision_wait", "must be greater than 0");
         }
@@ -147,7 +147,7 @@ impl Arguments {
             let why = format!(
                 "has the unknown key {key}, expected {SAMPLED_CACHE} or {NOT_SAMPLED_CACHE}"
             );
-            return Err(("decision_cache", why));
+            return Err(ArgumentError::new("decision_cache", why));
         }
         Ok(())
     }
@@ -162,8 +162,8 @@ impl Arguments {
         usize::try_from(size.unwrap_or(self.num_traces)).unwrap_or(usize::MAX)
     }
 
-    fn policies(&self) -> Result<(Conditions, Policies), String> {
-        let (mut conditions, mut names) = (Conditions::new(), HashSet::new());
+    fn policies(&self) -> Result<(PolicyConditions, SamplingPolicies), String> {
+        let (mut conditions, mut names) = (PolicyConditions::new(), HashSet::new());
         let mut policies = Vec::new();
         for policy in &self.policies {
             let name = policy.name();
@@ -177,13 +177,13 @@ impl Arguments {
         }
         Ok((
             conditions,
-            Policies::new(policies, self.sample_on_first_match),
+            SamplingPolicies::new(policies, self.sample_on_first_match),
         ))
     }
 
-    fn rules(&self, conditions: Conditions) -> Rules {
+    fn rules(&self, conditions: PolicyConditions) -> DecisionSettings {
         let wait_after_root = self.decision_wait_after_root_received;
-        Rules {
+        DecisionSettings {
             conditions,
             wait: self.decision_wait,
             wait_after_root: Some(wait_after_root).filter(|wait| !wait.is_zero()),
@@ -220,9 +220,9 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs = arguments.output.outputs(&ctx);
-        Self::new(&arguments, ctx, Arc::new(outputs))
+        Ok(Self::new(&arguments, ctx, Arc::new(outputs))?)
     }
 
     fn exports(&self) -> Exports {
@@ -235,7 +235,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         // A failed run may have left a stale count.
         self.common.open.store(0, Ordering::Relaxed);
         self.common.tenants.store(0, Ordering::Relaxed);
@@ -244,9 +244,14 @@ impl graph::Component for Component {
         let _open = door.map(|door| tier.register_handler(self.ctx.id(), door));
         let work = |key, queue| {
             let (common, stop) = (self.common.clone(), stop.clone());
-            async move { Worker::new(common, key, queue, stop).await?.run().await }
+            async move {
+                SamplingWorker::new(common, key, queue, stop)
+                    .await?
+                    .run()
+                    .await
+            }
         };
-        self.backlog.run(stop.clone(), work).await
+        Ok(self.backlog.run(stop.clone(), work).await?)
     }
 }
 

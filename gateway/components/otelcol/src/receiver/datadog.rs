@@ -37,7 +37,7 @@ mod intake;
 use std::{sync::Arc, time::Duration};
 
 use common::clock;
-use engine::net::answer::{Answer, plain, refuse};
+use engine::net::response::{Answer, plain, refuse};
 use http::{HeaderValue, Method, StatusCode, header::CONTENT_TYPE, request::Parts};
 use hyper::body::{Body, Incoming};
 use protos::{
@@ -46,10 +46,10 @@ use protos::{
 };
 use serde_json::json;
 
-use self::intake::{Forwarding, Intake};
+use self::intake::{IntakeBlock, IntakeForwarder};
 use super::{
-    super::{DebugMetrics, Output},
-    admission::Form,
+    super::{DebugMetrics, OutputBlock},
+    admission::BodyFormat,
     http::{HttpIngest, RouteHandler, content_type},
     http_component::{HttpComponent, HttpReceiver, check},
     settings::HttpSettings,
@@ -83,10 +83,10 @@ pub struct Arguments {
     /// Configures the `/intake` endpoint for host metadata. Without this block, such requests are
     /// refused.
     #[block]
-    intake: Option<Intake>,
+    intake: Option<IntakeBlock>,
     /// Configures where to send the received data.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -104,38 +104,38 @@ impl HttpReceiver for Arguments {
         &self.settings
     }
 
-    fn output(&self) -> Output {
+    fn output(&self) -> OutputBlock {
         self.output.clone()
     }
 
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
-        Agent {
+        DatadogHandler {
             ingest,
             trace_ids: Arc::new(TraceIds::new(self.trace_id_cache_size)),
             decode_json_message: self.decode_json_message,
-            forwarding: self.intake.as_ref().and_then(Intake::forwarding),
+            forwarding: self.intake.as_ref().and_then(IntakeBlock::forwarding),
         }
     }
 }
 
 /// Acts as a Datadog agent towards tracers, and as the Datadog API towards agents.
-struct Agent {
+struct DatadogHandler {
     ingest: HttpIngest,
     trace_ids: Arc<TraceIds>,
     decode_json_message: bool,
-    forwarding: Option<Forwarding>,
+    forwarding: Option<IntakeForwarder>,
 }
 
 /// The type of data at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum PayloadKind {
     Traces(datadog::Traces),
     Metrics(datadog::Metrics),
     Logs,
 }
 
 /// The telemetry paths, each with its data type and its success response.
-const PATHS: [(&str, Kind, StatusCode, &str); 13] = {
+const PATHS: [(&str, PayloadKind, StatusCode, &str); 13] = {
     use datadog::{
         Metrics::{Checks, Series1, Series2Proto, Series3, Sketches},
         Traces::{Agent, Dictionary, Lists, Payload},
@@ -143,50 +143,60 @@ const PATHS: [(&str, Kind, StatusCode, &str); 13] = {
     const OK: StatusCode = StatusCode::OK;
     const ACCEPTED: StatusCode = StatusCode::ACCEPTED;
     [
-        ("/v0.3/traces", Kind::Traces(Lists), OK, "OK"),
-        ("/v0.4/traces", Kind::Traces(Lists), OK, "{}"),
-        ("/v0.5/traces", Kind::Traces(Dictionary), OK, "{}"),
-        ("/v0.7/traces", Kind::Traces(Payload), OK, "{}"),
-        ("/api/v0.2/traces", Kind::Traces(Agent), OK, "OK"),
+        ("/v0.3/traces", PayloadKind::Traces(Lists), OK, "OK"),
+        ("/v0.4/traces", PayloadKind::Traces(Lists), OK, "{}"),
+        ("/v0.5/traces", PayloadKind::Traces(Dictionary), OK, "{}"),
+        ("/v0.7/traces", PayloadKind::Traces(Payload), OK, "{}"),
+        ("/api/v0.2/traces", PayloadKind::Traces(Agent), OK, "OK"),
         (
             "/api/v1/series",
-            Kind::Metrics(Series1),
+            PayloadKind::Metrics(Series1),
             ACCEPTED,
             r#"{"status":"ok"}"#,
         ),
         (
             "/api/v2/series",
-            Kind::Metrics(Series2Proto),
+            PayloadKind::Metrics(Series2Proto),
             ACCEPTED,
             r#"{"errors":[]}"#,
         ),
         (
             "/api/intake/metrics/v3/series",
-            Kind::Metrics(Series3),
+            PayloadKind::Metrics(Series3),
             ACCEPTED,
             r#"{"errors":[]}"#,
         ),
         // The beta path of the same format.
         (
             "/api/intake/metrics/v3beta/series",
-            Kind::Metrics(Series3),
+            PayloadKind::Metrics(Series3),
             ACCEPTED,
             r#"{"errors":[]}"#,
         ),
         (
             "/api/v1/check_run",
-            Kind::Metrics(Checks),
+            PayloadKind::Metrics(Checks),
             ACCEPTED,
             r#"{"status":"ok"}"#,
         ),
-        ("/api/v1/sketches", Kind::Metrics(Sketches), ACCEPTED, "OK"),
         (
-            "/api/beta/sketches",
-            Kind::Metrics(Sketches),
+            "/api/v1/sketches",
+            PayloadKind::Metrics(Sketches),
             ACCEPTED,
             "OK",
         ),
-        ("/api/v2/logs", Kind::Logs, ACCEPTED, r#"{"errors":[]}"#),
+        (
+            "/api/beta/sketches",
+            PayloadKind::Metrics(Sketches),
+            ACCEPTED,
+            "OK",
+        ),
+        (
+            "/api/v2/logs",
+            PayloadKind::Logs,
+            ACCEPTED,
+            r#"{"errors":[]}"#,
+        ),
     ]
 };
 
@@ -201,7 +211,7 @@ const OTHERS: [&str; 7] = [
     "/telemetry/proxy/api/v2/apmtelemetry",
 ];
 
-impl Kind {
+impl PayloadKind {
     fn signal(self) -> Signal {
         match self {
             Self::Traces(_) => Signal::Traces,
@@ -211,7 +221,7 @@ impl Kind {
     }
 }
 
-impl RouteHandler for Agent {
+impl RouteHandler for DatadogHandler {
     fn ingest(&self) -> &HttpIngest {
         &self.ingest
     }
@@ -252,7 +262,11 @@ impl RouteHandler for Agent {
         let codec = self.ingest.codec(&head.headers)?;
         let form = self.form(*kind, head);
         Ok(
-            match self.ingest.take(signal, form, codec, head, body).await {
+            match self
+                .ingest
+                .ingest_request(signal, form, codec, head, body)
+                .await
+            {
                 Ok(_) => text_response(*status, *text),
                 Err(refusal) => refuse(&refusal),
             },
@@ -260,10 +274,11 @@ impl RouteHandler for Agent {
     }
 }
 
-impl Agent {
+impl DatadogHandler {
     /// Returns the `/info` document, from which tracers learn the supported endpoints.
     fn info(&self) -> String {
-        let is_open = |kind: Kind| !self.ingest.admission.outputs.of(kind.signal()).is_empty();
+        let is_open =
+            |kind: PayloadKind| !self.ingest.admission.outputs.of(kind.signal()).is_empty();
         let paths = PATHS.iter().filter(|(_, kind, ..)| is_open(*kind));
         let paths: Vec<&str> = paths.map(|(path, ..)| *path).collect();
         let info = json!({
@@ -278,27 +293,27 @@ impl Agent {
     }
 
     /// Returns the translator for a request.
-    fn form(&self, kind: Kind, head: &Parts) -> Form {
+    fn form(&self, kind: PayloadKind, head: &Parts) -> BodyFormat {
         match kind {
-            Kind::Traces(format) => {
+            PayloadKind::Traces(format) => {
                 let (tracer, trace_ids) = (tracer(head), self.trace_ids.clone());
-                Form::all_or_nothing(move |body, budget| {
+                BodyFormat::all_or_nothing(move |body, budget| {
                     datadog::traces(format, body, &tracer, &trace_ids, budget)
                 })
             }
-            Kind::Metrics(format) => {
+            PayloadKind::Metrics(format) => {
                 let is_json = content_type(&head.headers).as_deref() == Some("application/json");
                 let format = match format {
                     datadog::Metrics::Series2Proto if is_json => datadog::Metrics::Series2Json,
                     format => format,
                 };
-                Form::all_or_nothing(move |body, budget| {
+                BodyFormat::all_or_nothing(move |body, budget| {
                     datadog::metrics(format, body, clock::nanoseconds(), budget)
                 })
             }
-            Kind::Logs => {
+            PayloadKind::Logs => {
                 let decode_json_message = self.decode_json_message;
-                Form::all_or_nothing(move |body, budget| {
+                BodyFormat::all_or_nothing(move |body, budget| {
                     let options = LogOptions {
                         decode_json_message,
                         now: clock::nanoseconds(),

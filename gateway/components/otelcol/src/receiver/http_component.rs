@@ -3,14 +3,15 @@
 
 use std::sync::Arc;
 
+use common::ArgumentError;
 use engine::{
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError},
     net::Address,
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::Output,
+    super::OutputBlock,
     http::{HttpIngest, RouteHandler, service},
     settings::HttpSettings,
 };
@@ -26,16 +27,16 @@ pub(super) trait HttpReceiver:
     fn settings(&self) -> &HttpSettings;
 
     /// Where to send the data.
-    fn output(&self) -> Output;
+    fn output(&self) -> OutputBlock;
 
     /// Creates the request handler.
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler;
 }
 
 /// Validates the listen address.
-pub(super) fn check(arguments: &impl HttpReceiver) -> Result<(), (&'static str, String)> {
+pub(super) fn check(arguments: &impl HttpReceiver) -> Result<(), ArgumentError> {
     let address = Address::new("tcp", arguments.endpoint()).map(drop);
-    address.map_err(|error| ("endpoint", error))
+    address.map_err(|error| ArgumentError::new("endpoint", error))
 }
 
 /// The component has no exports.
@@ -53,7 +54,7 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
     type Arguments = A;
     type Exports = Exports;
 
-    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let component = Self { arguments, ctx };
         // Check certificates and auth handlers now, so that an invalid one fails the reload.
         component.arguments.settings().server()?;
@@ -65,7 +66,7 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let listeners = self.ctx.services().listeners();
         let arguments = &self.arguments;
         let server = arguments.settings().server()?;
@@ -78,6 +79,9 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
     }
 }
 
-fn ingest(arguments: &impl HttpReceiver, ctx: &ComponentContext) -> Result<HttpIngest, String> {
+fn ingest(
+    arguments: &impl HttpReceiver,
+    ctx: &ComponentContext,
+) -> Result<HttpIngest, ComponentError> {
     HttpIngest::of(arguments.settings(), ctx, &arguments.output())
 }

@@ -26,14 +26,15 @@
 
 mod agent;
 
-use std::sync::Arc;
+use std::{fmt::Display, sync::Arc};
 
-use agent::Agent;
+use agent::UdpAgentServer;
+use common::ArgumentError;
 use engine::{
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{
         Address,
-        answer::{Answer, plain},
+        response::{Answer, plain},
     },
 };
 use futures::future::try_join_all;
@@ -45,13 +46,13 @@ use protos::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{DebugMetrics, Handler, Output},
-    admission::{Admission, Form},
+    super::{AuthHandler, DebugMetrics, OutputBlock},
+    admission::{BodyFormat, RequestAdmission},
     grpc::{self, GrpcService},
     http::{HttpIngest, content_type, service},
-    identity::Identification,
-    settings::{GrpcSettings, HttpSettings, Keepalive},
-    spans::Spans,
+    identity::ClientIdentifier,
+    settings::{GrpcSettings, HttpSettings, KeepaliveBlock},
+    spans::SpanRouteHandler,
 };
 
 /// The arguments of `otelcol.receiver.jaeger`.
@@ -59,10 +60,10 @@ use super::{
 pub struct Arguments {
     /// Configures the protocols to serve.
     #[block]
-    protocols: Protocols,
+    protocols: ProtocolsBlock,
     /// Configures where to send the spans.
     #[block]
-    output: Output,
+    output: OutputBlock,
     /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -71,25 +72,25 @@ pub struct Arguments {
 /// The protocols to serve. At least one is required.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Protocols {
+pub struct ProtocolsBlock {
     /// The collector's gRPC server.
     #[block]
-    grpc: Option<Grpc>,
+    grpc: Option<GrpcBlock>,
     /// The collector's HTTP server, which accepts Thrift at `/api/traces`.
     #[block]
     thrift_http: Option<ThriftHttp>,
     /// The agent's UDP server for binary Thrift.
     #[block]
-    thrift_binary: Option<Binary>,
+    thrift_binary: Option<ThriftBinary>,
     /// The agent's UDP server for compact Thrift.
     #[block]
-    thrift_compact: Option<Compact>,
+    thrift_compact: Option<ThriftCompact>,
 }
 
 /// The collector's gRPC server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Grpc {
+pub struct GrpcBlock {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:14250")]
     endpoint: String,
@@ -108,38 +109,38 @@ pub struct ThriftHttp {
     settings: HttpSettings,
     /// Configures keepalive.
     #[block(unused = "use idle_timeout and keep_alives_enabled instead")]
-    keepalive: Option<Keepalive>,
+    keepalive: Option<KeepaliveBlock>,
 }
 
 /// The UDP server for binary Thrift.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Binary {
+pub struct ThriftBinary {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:6832")]
     endpoint: String,
     #[squash]
-    settings: agent::Settings,
+    settings: agent::AgentSettings,
 }
 
 /// The UDP server for compact Thrift.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Compact {
+pub struct ThriftCompact {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:6831")]
     endpoint: String,
     #[squash]
-    settings: agent::Settings,
+    settings: agent::AgentSettings,
 }
 
-type ArgumentError = (&'static str, String);
-
-fn check(address: Result<Address, String>) -> Result<(), ArgumentError> {
-    address.map(drop).map_err(|error| ("endpoint", error))
+fn check(address: Result<Address, impl Display>) -> Result<(), ArgumentError> {
+    address
+        .map(drop)
+        .map_err(|error| ArgumentError::new("endpoint", error))
 }
 
-impl Protocols {
+impl ProtocolsBlock {
     fn check(&self) -> Result<(), String> {
         let Self {
             grpc,
@@ -148,18 +149,19 @@ impl Protocols {
             thrift_compact,
         } = self;
         let is_none = grpc.is_none() && thrift_http.is_none();
-        match is_none && thrift_binary.is_none() && thrift_compact.is_none() {
-            true => Err(
+        if is_none && thrift_binary.is_none() && thrift_compact.is_none() {
+            Err(
                 "at least one protocol must be enabled: grpc, thrift_http, thrift_binary or \
                          thrift_compact"
                     .to_owned(),
-            ),
-            false => Ok(()),
+            )
+        } else {
+            Ok(())
         }
     }
 }
 
-impl Grpc {
+impl GrpcBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         check(self.settings.address(&self.endpoint))
     }
@@ -171,13 +173,13 @@ impl ThriftHttp {
     }
 }
 
-impl Binary {
+impl ThriftBinary {
     fn check(&self) -> Result<(), ArgumentError> {
         check(Address::new("tcp", &self.endpoint))
     }
 }
 
-impl Compact {
+impl ThriftCompact {
     fn check(&self) -> Result<(), ArgumentError> {
         check(Address::new("tcp", &self.endpoint))
     }
@@ -198,20 +200,16 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let component = Self { arguments, ctx };
         // Load certificates and handlers now, so that an invalid one fails the reload.
         let protocols = &component.arguments.protocols;
         if let Some(grpc) = &protocols.grpc {
-            grpc.settings
-                .server()
-                .map_err(|error| format!("grpc: {error}"))?;
+            grpc.settings.server().context("grpc")?;
             component.grpc(&grpc.settings)?;
         }
         if let Some(http) = &protocols.thrift_http {
-            http.settings
-                .server()
-                .map_err(|error| format!("thrift_http: {error}"))?;
+            http.settings.server().context("thrift_http")?;
             component.ingest(&http.settings)?;
         }
         Ok(component)
@@ -221,8 +219,8 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let Protocols {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let ProtocolsBlock {
             grpc,
             thrift_http,
             thrift_binary,
@@ -235,7 +233,7 @@ impl graph::Component for Component {
             .iter()
             .map(|port| (Protocol::Compact, &port.endpoint, &port.settings));
         let agents = binary.chain(compact).map(|(protocol, endpoint, settings)| {
-            let agent = Agent::new(protocol, self.admission(), settings);
+            let agent = UdpAgentServer::new(protocol, self.admission(), settings);
             agent.run(&self.ctx, endpoint, stop.clone())
         });
         tokio::try_join!(
@@ -248,21 +246,24 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    fn admission(&self) -> Admission {
-        Admission::new(&self.ctx, &self.arguments.output)
+    fn admission(&self) -> RequestAdmission {
+        RequestAdmission::new(&self.ctx, &self.arguments.output)
     }
 
-    fn identification(auth: Option<&Handler>, include: bool) -> Result<Identification, String> {
-        Identification::new(auth, include, None)
+    fn identification(
+        auth: Option<&AuthHandler>,
+        include: bool,
+    ) -> Result<ClientIdentifier, ComponentError> {
+        Ok(ClientIdentifier::new(auth, include, None)?)
     }
 
-    fn grpc(&self, settings: &GrpcSettings) -> Result<GrpcService, String> {
+    fn grpc(&self, settings: &GrpcSettings) -> Result<GrpcService, ComponentError> {
         let identification =
             Self::identification(settings.auth.as_ref(), settings.include_metadata)?;
-        let post_spans = grpc::Method {
+        let post_spans = grpc::UnaryMethod {
             path: "/jaeger.api_v2.CollectorService/PostSpans",
             signal: Signal::Traces,
-            form: Form::all_or_nothing(from_proto),
+            form: BodyFormat::all_or_nothing(from_proto),
         };
         let (admission, methods) = (self.admission(), vec![post_spans]);
         Ok(GrpcService::new(
@@ -273,12 +274,16 @@ impl Component {
         ))
     }
 
-    fn ingest(&self, settings: &HttpSettings) -> Result<HttpIngest, String> {
+    fn ingest(&self, settings: &HttpSettings) -> Result<HttpIngest, ComponentError> {
         HttpIngest::of(settings, &self.ctx, &self.arguments.output)
     }
 
-    async fn serve_grpc(&self, grpc: Option<&Grpc>, stop: CancellationToken) -> Result<(), String> {
-        let Some(Grpc { endpoint, settings }) = grpc else {
+    async fn serve_grpc(
+        &self,
+        grpc: Option<&GrpcBlock>,
+        stop: CancellationToken,
+    ) -> Result<(), ComponentError> {
+        let Some(GrpcBlock { endpoint, settings }) = grpc else {
             return Ok(());
         };
         let listeners = self.ctx.services().listeners();
@@ -292,7 +297,7 @@ impl Component {
         &self,
         http: Option<&ThriftHttp>,
         stop: CancellationToken,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         let Some(ThriftHttp {
             endpoint, settings, ..
         }) = http
@@ -301,7 +306,7 @@ impl Component {
         };
         let listeners = self.ctx.services().listeners();
         let server = settings.server()?;
-        let service = service(Spans {
+        let service = service(SpanRouteHandler {
             ingest: self.ingest(settings)?,
             path: Some("/api/traces"),
             form,
@@ -316,7 +321,7 @@ impl Component {
 ///
 /// # Errors
 /// A 400 response if the content type is not supported.
-fn form(head: &Parts) -> Result<Form, Box<Answer>> {
+fn form(head: &Parts) -> Result<BodyFormat, Box<Answer>> {
     let kind = content_type(&head.headers).unwrap_or_default();
     if ![
         "application/x-thrift",
@@ -327,5 +332,5 @@ fn form(head: &Parts) -> Result<Form, Box<Answer>> {
         let text = format!("Unsupported content type: {kind}\n");
         return Err(Box::new(plain(StatusCode::BAD_REQUEST, text)));
     }
-    Ok(Form::all_or_nothing(from_thrift))
+    Ok(BodyFormat::all_or_nothing(from_thrift))
 }

@@ -26,8 +26,8 @@ use common::{
 };
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, Otlp, Payload, Stream},
-    graph::{self, ComponentContext},
-    net::share::Share,
+    graph::{self, ComponentContext, ComponentError},
+    net::reservation::RequestReservation,
 };
 use protos::{
     Signal,
@@ -38,7 +38,7 @@ use protos::{
     },
 };
 
-use super::super::{Output, output::Outputs};
+use super::super::{OutputBlock, output::SignalRouter};
 
 /// The attribute that lists which attributes become labels again when exporting to Loki.
 const HINT: &str = "loki.attribute.labels";
@@ -51,21 +51,21 @@ const FILENAME: &str = "filename";
 pub struct Arguments {
     /// Where to send the logs.
     #[block]
-    output: Output,
+    output: OutputBlock,
 }
 
 /// The `otelcol.receiver.loki` component.
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,
-    outputs: Outputs,
+    outputs: SignalRouter,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs = arguments.output.outputs(&ctx);
         Ok(Self { ctx, outputs })
     }
@@ -85,7 +85,7 @@ impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let loki = batch.payload.loki()?;
-            let mut share = Share::new(self.ctx.services().memory().clone());
+            let mut share = RequestReservation::new(self.ctx.services().memory().clone());
             share.reserve(label_copy_bytes(loki.streams()))?;
             let payload = Payload::Otlp(translate(loki, clock::nanoseconds()));
             let batch = Batch { payload, ..batch };

@@ -3,23 +3,32 @@
 
 use std::time::Duration;
 
-use common::charset::Charset;
+use common::{ArgumentError, charset::Charset};
 use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE, X_USER_DEFINED};
 use engine::{
     batch::{Otlp, Payload},
     relabel::search,
 };
 use protos::Signal;
-use stanza::{Boundary, Entry, Map, Pipeline, Split, State, Value as Json};
+use stanza::{
+    ConfigError, EntryBoundary, LogEntry, Map, OperatorPipeline, PipelineState, SettingError,
+    SplitConfig, Value as Json,
+};
 use syntax::{FromValue, Object, Value, value::Number};
 use tokio::time::Instant;
 
-use super::super::failures::RateLimitedLog;
+use super::super::rate_limited_log::RateLimitedLog;
+use crate::statements;
+
+/// A character encoding is unknown.
+#[derive(Debug, thiserror::Error)]
+#[error("unsupported encoding '{0}'")]
+pub(super) struct EncodingError(String);
 
 /// How multi-line entries are delimited.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub(super) struct Multiline {
+pub(super) struct MultilineBlock {
     /// A regular expression that matches the end of an entry.
     #[attr(default)]
     line_end_pattern: String,
@@ -33,7 +42,7 @@ pub(super) struct Multiline {
 
 /// Whether whitespace around an entry is kept.
 #[derive(syntax::Arguments, Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Trimming {
+pub(super) struct WhitespaceTrimming {
     /// Whether to keep leading whitespace.
     #[attr(default = false)]
     preserve_leading_whitespaces: bool,
@@ -59,48 +68,50 @@ pub(super) struct RetryOnFailure {
     max_interval: Duration,
 }
 
-impl Multiline {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+impl MultilineBlock {
+    fn check(&self) -> Result<(), ArgumentError> {
         match [&self.line_start_pattern, &self.line_end_pattern].map(|one| one.is_empty()) {
-            [true, true] => Err((
+            [true, true] => Err(ArgumentError::new(
                 "line_start_pattern",
-                "or line_end_pattern must be set".to_owned(),
+                "or line_end_pattern must be set",
             )),
-            [false, false] => Err((
+            [false, false] => Err(ArgumentError::new(
                 "line_end_pattern",
-                "cannot be set together with line_start_pattern".to_owned(),
+                "cannot be set together with line_start_pattern",
             )),
             [is_end, _] => {
                 let name = ["line_start_pattern", "line_end_pattern"][usize::from(is_end)];
-                self.boundary().map(drop).map_err(|why| (name, why))
+                self.boundary()
+                    .map(drop)
+                    .map_err(|why| ArgumentError::new(name, why))
             }
         }
     }
 
-    fn boundary(&self) -> Result<Boundary, String> {
+    fn boundary(&self) -> Result<EntryBoundary, String> {
         // `^` and `$` match at line boundaries.
         let compile = |source: &str| {
             search(&format!("(?m){source}")).map_err(|error| format!("is invalid: {error}"))
         };
         match self.line_start_pattern.as_str() {
-            "" => compile(&self.line_end_pattern).map(Boundary::End),
-            pattern => compile(pattern).map(Boundary::Start),
+            "" => compile(&self.line_end_pattern).map(EntryBoundary::End),
+            pattern => compile(pattern).map(EntryBoundary::Start),
         }
     }
 }
 
-impl Trimming {
+impl WhitespaceTrimming {
     /// Returns the rules for splitting input into entries of at most `bytes_max`.
     ///
     /// # Errors
     /// If a pattern is invalid.
     pub(super) fn split(
         self,
-        multiline: Option<&Multiline>,
+        multiline: Option<&MultilineBlock>,
         bytes_max: usize,
-    ) -> Result<Split, String> {
-        let boundary = multiline.map(Multiline::boundary).transpose()?;
-        Ok(Split {
+    ) -> Result<SplitConfig, String> {
+        let boundary = multiline.map(MultilineBlock::boundary).transpose()?;
+        Ok(SplitConfig {
             boundary: boundary.unwrap_or_default(),
             omits_pattern: multiline.is_some_and(|multiline| multiline.omit_pattern),
             keeps_leading: self.preserve_leading_whitespaces,
@@ -112,16 +123,16 @@ impl Trimming {
 
 /// The character encoding of the input.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Text {
+pub(super) struct TextEncoding {
     pub(super) charset: Charset,
     /// Whether the input is binary, so that bodies are bytes.
     pub(super) is_bytes: bool,
 }
 
-impl Text {
+impl TextEncoding {
     /// # Errors
     /// If the encoding is unknown.
-    pub(super) fn new(name: &str) -> Result<Self, String> {
+    pub(super) fn new(name: &str) -> Result<Self, EncodingError> {
         let (charset, is_bytes) = match name.to_ascii_lowercase().as_str() {
             "" | "utf-8" | "utf8" | "utf-8-raw" | "utf8-raw" | "ascii" | "us-ascii" => {
                 (UTF_8.into(), false)
@@ -132,7 +143,7 @@ impl Text {
             "nop" => (X_USER_DEFINED.into(), true),
             other => {
                 let charset = Charset::named(other);
-                let charset = charset.ok_or_else(|| format!("unsupported encoding '{name}'"))?;
+                let charset = charset.ok_or_else(|| EncodingError(name.to_owned()))?;
                 (charset, false)
             }
         };
@@ -144,16 +155,16 @@ impl Text {
 ///
 /// # Errors
 /// The index of the invalid operator, and the reason.
-pub(super) fn pipeline(operators: &[Object]) -> Result<Pipeline, (usize, String)> {
-    let operators = operators.iter().enumerate().map(|(place, operator)| {
+pub(super) fn pipeline(operators: &[Object]) -> Result<OperatorPipeline, ConfigError> {
+    let operators = operators.iter().enumerate().map(|(index, operator)| {
         let json = json(&Value::Object(operator.clone()));
-        json.map_err(|why| (place, why))
+        json.map_err(|why| ConfigError {
+            index,
+            source: SettingError::Invalid(why.into()),
+        })
     });
     let operators = operators.collect::<Result<Vec<_>, _>>()?;
-    Pipeline::new(&operators, |source| {
-        search(source).map_err(|error| error.to_string())
-    })
-    .map_err(|error| (error.index, error.message))
+    OperatorPipeline::new(&operators, statements::pattern)
 }
 
 /// Converts a configuration value to the JSON that operators are built from.
@@ -187,9 +198,9 @@ fn json(value: &Value) -> Result<Json, String> {
 }
 
 /// Logs operator failures, rate-limited per operator.
-pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &mut State) {
+pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &mut PipelineState) {
     for failure in state.take_failures() {
-        let (operator, why) = (&failure.operator, &failure.why);
+        let (operator, why) = (&failure.operator, &failure.source);
         if let Some(times) = failures.count(operator, Instant::now()) {
             tracing::warn!(
                 component,
@@ -202,7 +213,7 @@ pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &m
 }
 
 /// Encodes entries as an OTLP payload.
-pub(super) fn payload(entries: Vec<Entry>) -> Payload {
+pub(super) fn payload(entries: Vec<LogEntry>) -> Payload {
     let items = entries.len() as u64;
     let bytes = stanza::encode(entries);
     Payload::Otlp(Otlp::plain(Signal::Logs, items, bytes.into()))
@@ -215,15 +226,15 @@ mod tests {
     use super::*;
 
     #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-    struct Operators {
+    struct OperatorsConfig {
         /// The operators under test.
         #[attr]
         operators: Vec<Object>,
     }
 
-    fn read(text: &str) -> Result<Pipeline, (usize, String)> {
+    fn read(text: &str) -> Result<OperatorPipeline, ConfigError> {
         let text = format!("operators = {text}");
-        pipeline(&decode::<Operators>(&text).unwrap().operators)
+        pipeline(&decode::<OperatorsConfig>(&text).unwrap().operators)
     }
 
     #[test]
@@ -236,18 +247,16 @@ mod tests {
         ]"#;
         let pipeline = read(text).unwrap();
         assert_eq!(pipeline.unknown(), ["add.unheard_of"]);
-        let mut state = State::default();
-        pipeline.take(Entry::new("2026-01-02 5", 0, (1, 1)), &mut state);
+        let mut state = PipelineState::default();
+        pipeline.process(LogEntry::new("2026-01-02 5", 0, (1, 1)), &mut state);
         let (entries, _) = state.ready(2);
         assert_eq!(entries[0].attributes["n"], Json::from(1));
         assert_eq!(entries[0].timestamp, Some(1_767_312_000_000_000_000));
         let wrong = r#"[{ type = "noop" }, { type = "time_parser", parse_from = "timestamp" }]"#;
-        let (place, why) = read(wrong).unwrap_err();
-        assert_eq!(
-            (place, why.contains("'parse_from' unrecognized prefix")),
-            (1, true),
-            "{why}"
-        );
+        let error = read(wrong).unwrap_err();
+        assert_eq!(error.index, 1);
+        let why = error.source.to_string();
+        assert!(why.contains("'parse_from' unrecognized prefix"), "{why}");
     }
 
     #[test]
@@ -262,7 +271,7 @@ mod tests {
             ("windows-1252", Some(("windows-1252", false))),
             ("webdings", None),
         ] {
-            let found = Text::new(name).ok();
+            let found = TextEncoding::new(name).ok();
             let found = found.map(|text| (text.charset.encoding.name(), text.is_bytes));
             assert_eq!(found, expected, "{name}");
         }

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use engine::{
     delivery::Intake,
-    graph::{self, ComponentContext},
+    graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{Address, Listener, Listeners, Server},
 };
 use protos::Signal;
@@ -35,15 +35,15 @@ use tokio_util::sync::CancellationToken;
 
 use self::http::HttpService;
 use super::{
-    super::{Handler, output::Outputs, sharing::Sharing},
-    admission::{Admission, Form},
-    grpc::{GrpcService, Method},
+    super::{AuthHandler, output::SignalRouter, sharing::Sharing},
+    admission::{BodyFormat, RequestAdmission},
+    grpc::{GrpcService, UnaryMethod},
     http::HttpIngest,
-    identity::Identification,
+    identity::ClientIdentifier,
 };
 
-pub use arguments::{Arguments, Clustering, Grpc, Http};
-pub use common::tenant::Tenant;
+pub use arguments::{Arguments, ClusteringBlock, GrpcServerBlock, HttpServerBlock};
+pub use common::tenant::TenantBlock;
 
 /// The `Export` method of each OTLP service.
 const METHODS: [(&str, Signal); 3] = [
@@ -76,7 +76,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let component = Self { arguments, ctx };
         // Check certificates, handlers and header names now, so that an invalid one fails the
         // reload.
@@ -89,7 +89,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let listeners = self.ctx.services().listeners();
         let sharing = self.sharing(&self.outputs()).map(Arc::new);
         let tier = self.ctx.services().tier();
@@ -119,7 +119,7 @@ type Ready<S> = (Address, Server, S);
 async fn open<S>(
     listeners: &Listeners,
     ready: Option<Ready<S>>,
-) -> Result<Option<(Listener, Server, S)>, String> {
+) -> Result<Option<(Listener, Server, S)>, ComponentError> {
     let Some((address, server, service)) = ready else {
         return Ok(None);
     };
@@ -127,35 +127,32 @@ async fn open<S>(
 }
 
 impl Component {
-    fn grpc(&self) -> Result<Option<Ready<GrpcService>>, String> {
+    fn grpc(&self) -> Result<Option<Ready<GrpcService>>, ComponentError> {
         let Some(grpc) = &self.arguments.grpc else {
             return Ok(None);
         };
         let settings = &grpc.settings;
-        let server = settings
-            .server()
-            .map_err(|error| format!("grpc: {error}"))?;
+        let server = settings.server().context("grpc")?;
         let identification =
             self.identification(settings.auth.as_ref(), settings.include_metadata)?;
-        let methods = METHODS.map(|(path, signal)| Method {
+        let methods = METHODS.map(|(path, signal)| UnaryMethod {
             path,
             signal,
-            form: Form::Protobuf,
+            form: BodyFormat::Protobuf,
         });
         let service = GrpcService::new(settings, self.admission(), identification, methods.into());
         Ok(Some((grpc.address()?, server, service)))
     }
 
-    fn http(&self) -> Result<Option<Ready<HttpService>>, String> {
+    fn http(&self) -> Result<Option<Ready<HttpService>>, ComponentError> {
         let Some(http) = &self.arguments.http else {
             return Ok(None);
         };
         let settings = &http.settings;
-        let wrong = |error| format!("http: {error}");
-        let server = settings.server().map_err(wrong)?;
+        let server = settings.server().context("http")?;
         let identification =
             self.identification(settings.auth.as_ref(), settings.include_metadata)?;
-        let ingest = HttpIngest::new(settings, self.admission(), identification).map_err(wrong)?;
+        let ingest = HttpIngest::new(settings, self.admission(), identification).context("http")?;
         Ok(Some((
             http.address()?,
             server,
@@ -163,9 +160,9 @@ impl Component {
         )))
     }
 
-    fn admission(&self) -> Admission {
+    fn admission(&self) -> RequestAdmission {
         let outputs = self.outputs();
-        Admission {
+        RequestAdmission {
             intake: Intake::with_own_buffers(&self.ctx),
             sharing: self.sharing(&outputs),
             outputs,
@@ -173,11 +170,11 @@ impl Component {
         }
     }
 
-    fn outputs(&self) -> Outputs {
+    fn outputs(&self) -> SignalRouter {
         self.arguments.output.outputs(&self.ctx)
     }
 
-    fn sharing(&self, outputs: &Outputs) -> Option<Sharing> {
+    fn sharing(&self, outputs: &SignalRouter) -> Option<Sharing> {
         let keys = self.arguments.clustering.as_ref()?.keys()?;
         let signals = Signal::ALL.into_iter();
         let signals = signals.filter(|signal| !outputs.of(*signal).is_empty());
@@ -187,10 +184,14 @@ impl Component {
 
     fn identification(
         &self,
-        auth: Option<&Handler>,
+        auth: Option<&AuthHandler>,
         include_metadata: bool,
-    ) -> Result<Identification, String> {
-        let tenant = self.arguments.tenant.as_ref().map(Tenant::name);
-        Identification::new(auth, include_metadata, tenant.transpose()?)
+    ) -> Result<ClientIdentifier, ComponentError> {
+        let tenant = self.arguments.tenant.as_ref().map(TenantBlock::name);
+        Ok(ClientIdentifier::new(
+            auth,
+            include_metadata,
+            tenant.transpose()?,
+        )?)
     }
 }

@@ -2,18 +2,20 @@
 
 use std::time::Duration;
 
+use common::ArgumentError;
 use engine::{
     batch::Codec,
+    graph::ComponentError,
     net::{
         Address, Server,
-        cors::Cors as CorsRules,
-        pings::Policy,
+        cors::CorsPolicy as CorsRules,
+        pings::PingPolicy,
         server::{CONNECTIONS, Limits, Versions},
     },
 };
 use syntax::ByteSize;
 
-use super::super::{Handler, ServerTlsBlock};
+use super::super::{AuthHandler, ServerTlsBlock};
 
 /// The gRPC message size limit if the argument is zero, which is gRPC's own default.
 const GRPC_MESSAGE_SIZE: u64 = 4 << 20;
@@ -25,14 +27,20 @@ const HTTP_BODY_SIZE: u64 = 20 << 20;
 /// raises it.
 const PLAIN_SIZE: u64 = 64 << 20;
 
-type ArgumentError = (&'static str, String);
+/// A name in `compression_algorithms` is unknown.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0:?} is not supported: expected \"\", \"gzip\", \"zstd\", \"zlib\", \
+                     \"deflate\", \"snappy\", \"x-snappy-framed\" or \"lz4\""
+)]
+pub struct UnknownCodecError(String);
 
 /// Arguments common to gRPC servers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct GrpcSettings {
     /// The handler of an `otelcol.auth` component that authenticates clients.
     #[attr]
-    pub auth: Option<Handler>,
+    pub auth: Option<AuthHandler>,
     /// Whether to pass request metadata to downstream components.
     #[attr(default = false)]
     pub include_metadata: bool,
@@ -60,7 +68,7 @@ pub struct GrpcSettings {
     pub write_buffer_size: Option<ByteSize>,
     /// Keepalive settings.
     #[block(default)]
-    pub keepalive: Keepalive,
+    pub keepalive: KeepaliveBlock,
     /// TLS settings. Without this block, connections are not encrypted.
     #[block]
     pub tls: Option<ServerTlsBlock>,
@@ -68,7 +76,7 @@ pub struct GrpcSettings {
 
 /// Keepalive settings of a gRPC server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Keepalive {
+pub struct KeepaliveBlock {
     /// Limits on client pings. Without this block, there are none.
     #[block]
     pub enforcement_policy: Option<EnforcementPolicy>,
@@ -114,7 +122,7 @@ pub struct ServerParameters {
 pub struct HttpSettings {
     /// The handler of an `otelcol.auth` component that authenticates clients.
     #[attr]
-    pub auth: Option<Handler>,
+    pub auth: Option<AuthHandler>,
     /// The accepted compression algorithms. The empty string means uncompressed.
     #[attr(default = ["", "gzip", "zstd", "zlib", "snappy", "deflate", "lz4"])]
     pub compression_algorithms: Vec<String>,
@@ -152,7 +160,7 @@ pub struct HttpSettings {
     pub write_timeout: Duration,
     /// CORS settings. Without this block, cross-origin requests are not allowed.
     #[block]
-    pub cors: Option<Cors>,
+    pub cors: Option<CorsBlock>,
     /// TLS settings. Without this block, connections are not encrypted.
     #[block]
     pub tls: Option<ServerTlsBlock>,
@@ -161,7 +169,7 @@ pub struct HttpSettings {
 /// CORS settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Cors {
+pub struct CorsBlock {
     /// Request headers to allow in addition to the CORS-safelisted ones. `*` allows all.
     #[attr(default = ["X-Requested-With"])]
     pub allowed_headers: Vec<String>,
@@ -179,8 +187,8 @@ pub struct Cors {
 
 impl GrpcSettings {
     /// Returns the listen address.
-    pub fn address(&self, endpoint: &str) -> Result<Address, String> {
-        Address::new(&self.transport, endpoint)
+    pub fn address(&self, endpoint: &str) -> Result<Address, ComponentError> {
+        Ok(Address::new(&self.transport, endpoint)?)
     }
 
     /// Maximum message size on the wire, in bytes.
@@ -215,7 +223,7 @@ impl GrpcSettings {
                 .keepalive
                 .enforcement_policy
                 .as_ref()
-                .map(|policy| Policy {
+                .map(|policy| PingPolicy {
                     min_time: policy.min_time,
                     permit_without_stream: policy.permit_without_stream,
                 }),
@@ -229,7 +237,7 @@ impl GrpcSettings {
     ///
     /// # Errors
     /// If the TLS settings are invalid.
-    pub fn server(&self) -> Result<Server, String> {
+    pub fn server(&self) -> Result<Server, ComponentError> {
         let versions = Versions::Http2;
         let tls = self
             .tls
@@ -247,18 +255,13 @@ impl GrpcSettings {
 impl HttpSettings {
     fn check(&self) -> Result<(), ArgumentError> {
         let codecs = self.codecs().map(drop);
-        codecs.map_err(|error| ("compression_algorithms", error))
+        codecs.map_err(|error| ArgumentError::new("compression_algorithms", error))
     }
 
     /// Returns the accepted compression codecs.
-    pub fn codecs(&self) -> Result<Vec<Codec>, String> {
+    pub fn codecs(&self) -> Result<Vec<Codec>, UnknownCodecError> {
         let codec = |name: &String| {
-            Codec::from_content_encoding(name).ok_or_else(|| {
-                format!(
-                    "{name:?} is not supported: expected \"\", \"gzip\", \"zstd\", \"zlib\", \
-                     \"deflate\", \"snappy\", \"x-snappy-framed\" or \"lz4\""
-                )
-            })
+            Codec::from_content_encoding(name).ok_or_else(|| UnknownCodecError(name.clone()))
         };
         self.compression_algorithms.iter().map(codec).collect()
     }
@@ -290,7 +293,7 @@ impl HttpSettings {
     ///
     /// # Errors
     /// If the TLS settings are invalid.
-    pub fn server(&self) -> Result<Server, String> {
+    pub fn server(&self) -> Result<Server, ComponentError> {
         let versions = Versions::All;
         let tls = self
             .tls
@@ -305,25 +308,25 @@ impl HttpSettings {
     }
 }
 
-impl Cors {
+impl CorsBlock {
     fn check(&self) -> Result<(), String> {
-        self.rules().map(|_| ())
+        self.rules().map(drop).map_err(|error| error.to_string())
     }
 
     /// Compiles the CORS rules.
-    pub fn rules(&self) -> Result<CorsRules, String> {
+    pub fn rules(&self) -> Result<CorsRules, ComponentError> {
         let Self {
             allowed_origins,
             allowed_headers,
             exposed_headers,
             max_age,
         } = self;
-        CorsRules::new(
+        Ok(CorsRules::new(
             allowed_origins,
             allowed_headers,
             exposed_headers,
             (*max_age).into(),
-        )
+        )?)
     }
 }
 

@@ -21,22 +21,31 @@
 
 use std::sync::Arc;
 
-use common::senders;
+use common::{ArgumentError, socket_listener};
 use engine::{
-    graph::{self, ComponentContext},
-    net::{Address, listener::has_port, tls::Encryption},
+    graph::{self, ComponentContext, ComponentError},
+    net::{Address, listener::has_port, tls::ServerTlsHandle},
 };
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{DebugMetrics, Output, ServerTlsBlock},
-    lines::{Listener, Settings},
-    operators::{Multiline, RetryOnFailure, Text, Trimming, pipeline},
+    super::{DebugMetrics, OutputBlock, ServerTlsBlock},
+    lines::{LineListener, LineSettings},
+    operators::{MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming, pipeline},
 };
 
 /// The minimum value of `max_log_size`.
 const LOG_SIZE_MIN: u64 = 64 << 10;
+
+/// A setting of a TCP or UDP listener is invalid. The message follows the name of the argument.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ListenerError {
+    #[error("must be equal to or greater than {LOG_SIZE_MIN} bytes")]
+    LogSize,
+    #[error("must be host:port, such as \"0.0.0.0:514\", but is {0:?}")]
+    Address(String),
+}
 
 /// Arguments of `otelcol.receiver.tcplog`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -59,7 +68,7 @@ pub struct Arguments {
     one_log_per_packet: bool,
     /// How multi-line entries are delimited.
     #[block]
-    multiline: Option<Multiline>,
+    multiline: Option<MultilineBlock>,
     /// The Collector's retry settings for entries that downstream components refuse.
     #[block(unused = "senders are blocked until their lines are accepted")]
     retry_on_failure: Option<RetryOnFailure>,
@@ -71,53 +80,50 @@ pub struct Arguments {
     debug_metrics: Option<DebugMetrics>,
     /// Where to send the logs.
     #[block]
-    output: Output,
+    output: OutputBlock,
 }
 
 /// Validates `max_log_size`.
-pub(super) fn check_log_size(size: ByteSize) -> Result<(), String> {
+pub(super) fn check_log_size(size: ByteSize) -> Result<(), ListenerError> {
     if size.bytes() < LOG_SIZE_MIN {
-        Err(format!(
-            "must be equal to or greater than {LOG_SIZE_MIN} bytes"
-        ))
+        Err(ListenerError::LogSize)
     } else {
         Ok(())
     }
 }
 
 /// Validates a listen address.
-pub(super) fn check_address(address: &str) -> Result<(), String> {
+pub(super) fn check_address(address: &str) -> Result<(), ListenerError> {
     if has_port(address) {
         Ok(())
     } else {
-        Err(format!(
-            "must be host:port, such as \"0.0.0.0:514\", but is {address:?}"
-        ))
+        Err(ListenerError::Address(address.to_owned()))
     }
 }
 
 /// Loads the TLS settings.
-pub(super) fn encryption(tls: Option<&ServerTlsBlock>) -> Result<Encryption, String> {
+pub(super) fn encryption(tls: Option<&ServerTlsBlock>) -> Result<ServerTlsHandle, ComponentError> {
     let tls = tls.map(|tls| tls.server_with_alpn(&[])).transpose()?;
     Ok(tls.into())
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
-        check_address(&self.listen_address).map_err(|why| ("listen_address", why))?;
-        check_log_size(self.max_log_size).map_err(|why| ("max_log_size", why))?;
-        let text = Text::new(&self.encoding).map(drop);
-        text.map_err(|why| ("encoding", why))
+    fn check(&self) -> Result<(), ArgumentError> {
+        check_address(&self.listen_address)
+            .map_err(|why| ArgumentError::new("listen_address", why))?;
+        check_log_size(self.max_log_size).map_err(|why| ArgumentError::new("max_log_size", why))?;
+        let text = TextEncoding::new(&self.encoding).map(drop);
+        text.map_err(|why| ArgumentError::new("encoding", why))
     }
 
-    fn settings(&self) -> Result<Settings, String> {
+    fn settings(&self) -> Result<LineSettings, ComponentError> {
         let bytes_max = usize::try_from(self.max_log_size.bytes()).unwrap_or(usize::MAX);
-        Ok(Settings {
-            split: Trimming::default().split(self.multiline.as_ref(), bytes_max)?,
-            text: Text::new(&self.encoding)?,
+        Ok(LineSettings {
+            split: WhitespaceTrimming::default().split(self.multiline.as_ref(), bytes_max)?,
+            text: TextEncoding::new(&self.encoding)?,
             is_whole: self.one_log_per_packet,
             framing: None,
-            operators: pipeline(&[]).map_err(|(_, why)| why)?,
+            operators: pipeline(&[]).map_err(|error| error.source)?,
             adds_attributes: self.add_attributes,
         })
     }
@@ -137,7 +143,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
         encryption(arguments.tls.as_ref())?;
         arguments.settings()?;
@@ -148,13 +154,13 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (arguments, ctx) = (&self.arguments, &self.ctx);
         let address = Address::Tcp(arguments.listen_address.clone());
         let (settings, encryption) = (arguments.settings()?, encryption(arguments.tls.as_ref())?);
-        let listener = Listener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
+        let listener = LineListener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
         let socket = ctx.services().listeners().open(&address).await?;
-        senders::serve(Arc::new(listener), socket, stop).await;
+        socket_listener::serve(Arc::new(listener), socket, stop).await;
         Ok(())
     }
 }

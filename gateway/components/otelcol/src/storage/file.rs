@@ -21,11 +21,11 @@
 use std::{path::PathBuf, time::Duration};
 
 use common::ArgumentError;
-use engine::graph::{self, ComponentContext};
+use engine::graph::{self, ComponentContext, ComponentError};
 
 use super::super::{
     DebugMetrics,
-    handler::{Handler, HandlerExports},
+    handler::{AuthHandler, HandlerExports},
 };
 
 /// Arguments of `otelcol.storage.file`.
@@ -46,14 +46,17 @@ pub struct Arguments {
     )]
     directory_permissions: String,
     /// Whether to call `fsync` after each write.
-    #[attr(default = false, unused = "the WAL always syncs what it acknowledges")]
+    #[attr(
+        default = false,
+        unused = "the WAL always syncs data before acknowledging it"
+    )]
     fsync: bool,
     /// How long to wait for the file lock.
     #[attr(default = "1s", unused = "queues do not have their own files to lock")]
     timeout: Duration,
     /// File compaction settings.
     #[block(unused = "the WAL reclaims space automatically")]
-    compaction: Option<Compaction>,
+    compaction: Option<CompactionBlock>,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -62,7 +65,7 @@ pub struct Arguments {
 /// File compaction settings. The WAL reclaims space automatically.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Compaction {
+pub struct CompactionBlock {
     /// How often to check whether online compaction is needed.
     #[attr(default = "5s")]
     check_interval: Duration,
@@ -95,23 +98,26 @@ impl Arguments {
         if permissions.is_some_and(|bits| bits <= 0o777) {
             Ok(())
         } else {
-            Err((
+            Err(ArgumentError::new(
                 "directory_permissions",
-                "must be an octal number such as \"0750\"".to_owned(),
+                "must be an octal number such as \"0750\"",
             ))
         }
     }
 }
 
-impl Compaction {
+impl CompactionBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.max_transaction_size < 0 {
-            return Err(("max_transaction_size", "must not be negative".to_owned()));
+            return Err(ArgumentError::new(
+                "max_transaction_size",
+                "must not be negative",
+            ));
         }
         if self.on_rebound && self.check_interval.is_zero() {
-            return Err((
+            return Err(ArgumentError::new(
                 "check_interval",
-                "must be greater than 0 if on_rebound is set".to_owned(),
+                "must be greater than 0 if on_rebound is set",
             ));
         }
         Ok(())
@@ -121,21 +127,21 @@ impl Compaction {
 /// The `otelcol.storage.file` component.
 #[derive(Debug)]
 pub struct Component {
-    handler: Handler,
+    handler: AuthHandler,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let directory = arguments
             .directory
             .filter(|directory| !directory.is_empty());
         let usual = || Some(ctx.services().storage()?.join(&**ctx.id()));
         let folder = directory.map(PathBuf::from).or_else(usual);
         Ok(Self {
-            handler: Handler::of_storage(ctx.id(), folder),
+            handler: AuthHandler::of_storage(ctx.id(), folder),
         })
     }
 

@@ -7,7 +7,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use prost::Message;
 use serde_json::{Deserializer, Value};
 
-use super::{BUCKET, bolt::Bucket, find_storage_files};
+use super::{BUCKET, bolt::BoltBucket, find_storage_files};
 
 const KEY: &str = "file_input.knownFiles";
 
@@ -19,27 +19,27 @@ struct KnownFile {
 
 /// The protobuf format of newer Collectors.
 #[derive(Clone, PartialEq, Message)]
-struct List {
+struct KnownFileList {
     #[prost(message, repeated, tag = "1")]
-    files: Vec<Entry>,
+    files: Vec<KnownFileEntry>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Entry {
+struct KnownFileEntry {
     #[prost(message, tag = "1")]
-    fingerprint: Option<Fingerprint>,
+    fingerprint: Option<FileFingerprint>,
     #[prost(int64, tag = "2")]
     offset: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Fingerprint {
+struct FileFingerprint {
     #[prost(bytes = "vec", tag = "1")]
     first: Vec<u8>,
 }
 
-impl From<Entry> for KnownFile {
-    fn from(entry: Entry) -> Self {
+impl From<KnownFileEntry> for KnownFile {
+    fn from(entry: KnownFileEntry) -> Self {
         Self {
             first: entry.fingerprint.unwrap_or_default().first,
             offset: entry.offset.try_into().unwrap_or_default(),
@@ -76,10 +76,10 @@ impl KnownFiles {
     }
 
     fn read(path: &Path) -> io::Result<Vec<KnownFile>> {
-        let bucket = Bucket::open(File::open(path)?, BUCKET)?;
+        let bucket = BoltBucket::open(File::open(path)?, BUCKET)?;
         match bucket.map(|bucket| bucket.get(KEY)).transpose()?.flatten() {
             Some(list) if list.first().is_some_and(u8::is_ascii_digit) => of_json(&list),
-            Some(list) => Ok(List::decode(&*list)
+            Some(list) => Ok(KnownFileList::decode(&*list)
                 .map_err(io::Error::other)?
                 .files
                 .into_iter()

@@ -27,8 +27,14 @@ use std::{
 };
 
 use collectors::apache;
-use common::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
-use engine::{graph::ComponentContext, telemetry::Query};
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig},
+};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::ScrapeQuery,
+};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::HOST};
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
@@ -57,16 +63,11 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let at = self.client().at(&self.scrape_uri);
-        at.map_err(|why| ("scrape_uri", why))?;
+        at.map_err(|why| ArgumentError::new("scrape_uri", why))?;
         let host = HeaderValue::from_str(&self.host_override);
-        let wrong = |_| {
-            (
-                "host_override",
-                "is not a valid HTTP header value".to_owned(),
-            )
-        };
+        let wrong = |_| ArgumentError::new("host_override", "is not a valid HTTP header value");
         host.map(drop).map_err(wrong)
     }
 
@@ -83,7 +84,7 @@ impl Arguments {
 
 /// Collects metrics from one Apache server.
 #[derive(Debug)]
-pub struct Server {
+pub struct ApacheSource {
     url: Uri,
     headers: HeaderMap,
     client: HttpClient,
@@ -97,12 +98,12 @@ struct FailureState {
     said: Option<String>,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for ApacheSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "apache";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let (url, client) = arguments.client().at(&arguments.scrape_uri)?;
         let mut headers = HeaderMap::new();
         if !arguments.host_override.is_empty() {
@@ -122,10 +123,10 @@ impl MetricsSource for Server {
         place.map_or_else(String::new, |place| place.as_str().to_owned())
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         let status = self.fetch_status().await;
         apache::write(status.as_deref().ok(), page);
-        let failures = self.record_failure(status.err());
+        let failures = self.record_failure(status.err().map(|error| error.to_string()));
         let help = "Number of failed requests for the status page.";
         page.family(
             "apache_exporter_scrape_failures_total",
@@ -137,15 +138,15 @@ impl MetricsSource for Server {
     }
 }
 
-impl Server {
-    async fn fetch_status(&self) -> Result<String, String> {
+impl ApacheSource {
+    async fn fetch_status(&self) -> Result<String, ComponentError> {
         let (client, url) = (&self.client, &self.url);
         let answer = client
             .get_whole(url, &self.headers, TIMEOUT, MAX_RESPONSE_BYTES)
             .await?;
         match answer.status() {
             StatusCode::OK => Ok(String::from_utf8_lossy(answer.body()).into_owned()),
-            status => Err(format!("{url} returned HTTP status {status}")),
+            status => Err(format!("{url} returned HTTP status {status}").into()),
         }
     }
 

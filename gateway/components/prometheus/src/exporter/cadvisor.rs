@@ -35,11 +35,17 @@ use bollard::{
     query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder},
 };
 use collectors::{
-    containers::{Container, Containers, KINDS, Options, containerd, label_name},
-    unix::Paths,
+    containers::{
+        ContainerCollector, ContainerInfo, ContainerOptions, KINDS, containerd, label_name,
+    },
+    unix::HostPaths,
 };
-use common::{blocks::http_client::HttpClient, docker::Host};
-use engine::{graph::ComponentContext, net::dial::sentence, telemetry::Query};
+use common::{ArgumentError, blocks::http_client::HttpClient, docker::DockerHost};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    net::dial::sentence,
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
@@ -127,8 +133,9 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
-        Host::parse(&self.docker_host).map_err(|why| ("docker_host", why))?;
+    fn check(&self) -> Result<(), ArgumentError> {
+        DockerHost::parse(&self.docker_host)
+            .map_err(|why| ArgumentError::new("docker_host", why))?;
         for (list, names) in [
             ("enabled_metrics", &self.enabled_metrics),
             ("disabled_metrics", &self.disabled_metrics),
@@ -141,7 +148,7 @@ impl Arguments {
                     "contains the unknown metric kind {name:?}; expected one of {}",
                     KINDS.join(", ")
                 );
-                return Err((list, why));
+                return Err(ArgumentError::new(list, why));
             }
         }
         Ok(())
@@ -186,17 +193,17 @@ impl Arguments {
 
 /// Collects metrics of the containers on this host.
 #[derive(Debug)]
-pub struct Cadvisor {
+pub struct CadvisorSource {
     arguments: Arguments,
-    host: Host,
+    host: DockerHost,
     client: HttpClient,
-    containers: Arc<Containers>,
-    engine: Mutex<Engine>,
+    containers: Arc<ContainerCollector>,
+    engine: Mutex<DockerCache>,
 }
 
 /// Cached responses from Docker.
 #[derive(Debug, Default)]
-struct Engine {
+struct DockerCache {
     /// Size of each container's writable layer, in bytes.
     sizes: HashMap<String, u64>,
     asked: Option<Instant>,
@@ -206,12 +213,12 @@ struct Engine {
     said: Option<String>,
 }
 
-impl MetricsSource for Cadvisor {
+impl MetricsSource for CadvisorSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "cadvisor";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let given = |texts: &[String]| {
             texts
                 .iter()
@@ -219,24 +226,24 @@ impl MetricsSource for Cadvisor {
                 .cloned()
                 .collect()
         };
-        let options = Options {
-            paths: Paths::default(),
+        let options = ContainerOptions {
+            paths: HostPaths::default(),
             kinds: arguments.kinds(),
             only_containers: arguments.docker_only,
             without_root: arguments.disable_root_cgroup_stats,
             prefixes: given(&arguments.raw_cgroup_prefix_allowlist),
         };
         Ok(Self {
-            host: Host::parse(&arguments.docker_host)
+            host: DockerHost::parse(&arguments.docker_host)
                 .map_err(|why| format!("docker_host {why}"))?,
             client: HttpClient::new(&Default::default())?,
-            containers: Arc::new(Containers::new(options)),
+            containers: Arc::new(ContainerCollector::new(options)),
             engine: Mutex::default(),
             arguments,
         })
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         let asked = tokio::time::timeout(ENGINE_TIMEOUT, self.list_containers()).await;
         let known = asked.unwrap_or_else(|_| Err(format!("no response within {ENGINE_TIMEOUT:?}")));
         let known = self.metadata_or_cached(known);
@@ -252,8 +259,8 @@ impl MetricsSource for Cadvisor {
     }
 }
 
-impl Cadvisor {
-    fn engine<T>(&self, action: impl FnOnce(&mut Engine) -> T) -> T {
+impl CadvisorSource {
+    fn engine<T>(&self, action: impl FnOnce(&mut DockerCache) -> T) -> T {
         action(&mut self.engine.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -261,8 +268,8 @@ impl Cadvisor {
     /// are exposed by ID only.
     fn metadata_or_cached(
         &self,
-        known: Result<HashMap<String, Container>, String>,
-    ) -> HashMap<String, Container> {
+        known: Result<HashMap<String, ContainerInfo>, String>,
+    ) -> HashMap<String, ContainerInfo> {
         let (known, why) = match known {
             Ok(known) => (known, None),
             Err(why) => (HashMap::new(), Some(why)),
@@ -283,11 +290,11 @@ impl Cadvisor {
     }
 
     /// Lists containers from both Docker and containerd.
-    async fn list_containers(&self) -> Result<HashMap<String, Container>, String> {
+    async fn list_containers(&self) -> Result<HashMap<String, ContainerInfo>, String> {
         let (docker, containerd) = tokio::join!(self.list_docker(), self.list_containerd());
         match (docker, containerd) {
             // Docker runs its own containerd, which has no Kubernetes containers.
-            (Err(why), Ok(known)) if known.is_empty() => Err(why),
+            (Err(why), Ok(known)) if known.is_empty() => Err(why.to_string()),
             (Err(why), Err(also)) => Err(format!("{why}; containerd: {also}")),
             (docker, containerd) => {
                 let mut known = docker.unwrap_or_default();
@@ -297,26 +304,28 @@ impl Cadvisor {
         }
     }
 
-    async fn list_containerd(&self) -> Result<HashMap<String, Container>, String> {
+    async fn list_containerd(
+        &self,
+    ) -> Result<HashMap<String, ContainerInfo>, containerd::ContainerdError> {
         let arguments = &self.arguments;
         let socket = arguments.containerd_host.trim_start_matches("unix://");
         let namespace = &arguments.containerd_namespace;
         let listed = containerd::containers(Path::new(socket), namespace).await?;
         let known = listed.into_iter().map(|container| {
-            let about = Container {
+            let about = ContainerInfo {
                 labels: self.labels(&container.labels),
                 shares_network: container.shares_network(),
                 image: container.image,
-                ..Container::default()
+                ..ContainerInfo::default()
             };
             (container.id, about)
         });
         Ok(known.collect())
     }
 
-    async fn list_docker(&self) -> Result<HashMap<String, Container>, String> {
+    async fn list_docker(&self) -> Result<HashMap<String, ContainerInfo>, ComponentError> {
         let engine = self.host.connect(&self.client, ENGINE_TIMEOUT)?;
-        let is_due = |engine: &mut Engine| {
+        let is_due = |engine: &mut DockerCache| {
             let is_due = engine
                 .asked
                 .is_none_or(|asked| asked.elapsed() >= SIZES_INTERVAL);
@@ -377,11 +386,11 @@ impl Cadvisor {
         Ok(known)
     }
 
-    fn about(&self, container: &ContainerSummary) -> Container {
+    fn about(&self, container: &ContainerSummary) -> ContainerInfo {
         let names = container.names.iter().flatten();
         let host = container.host_config.as_ref();
         let network = host.and_then(|host| host.network_mode.as_deref());
-        Container {
+        ContainerInfo {
             name: names
                 .map(|name| name.trim_start_matches('/').to_owned())
                 .next()

@@ -45,8 +45,12 @@ use std::{
     time::Duration,
 };
 
-use collectors::cloudwatch::{self, CloudWatch, Job, Kind, Service};
-use engine::{graph::ComponentContext, telemetry::Query};
+use collectors::cloudwatch::{self, CloudWatch, CloudWatchJob, JobKind, SupportedService};
+use common::{ArgumentError, ArgumentWarning};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 
@@ -79,21 +83,21 @@ pub struct Arguments {
     debug: bool,
     /// Collects metrics for all discovered resources of a service.
     #[block]
-    discovery: Vec<Discovery>,
+    discovery: Vec<DiscoveryJob>,
     /// Collects metrics with a fixed set of dimensions.
     #[block(name = "static")]
-    fixed: Vec<Static>,
+    fixed: Vec<StaticJob>,
     /// Collects metrics from a custom namespace.
     #[block]
     custom_namespace: Vec<CustomNamespace>,
     /// Queries AWS in the background instead of on each scrape.
     #[block(default)]
-    decoupled_scraping: Decoupled,
+    decoupled_scraping: DecoupledScraping,
 }
 
 /// Settings for querying AWS in the background.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Decoupled {
+pub struct DecoupledScraping {
     /// Serves scrapes from the results of the last background query.
     #[attr(default = false)]
     enabled: bool,
@@ -104,7 +108,7 @@ pub struct Decoupled {
 
 /// Arguments shared by all job types.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Common {
+pub struct CommonJobArguments {
     /// AWS regions to query.
     #[attr]
     regions: Vec<String>,
@@ -126,15 +130,15 @@ pub struct Common {
     /// IAM role to assume. The job runs once for each role, or with the default credentials if
     /// there is none.
     #[block]
-    role: Vec<Role>,
+    role: Vec<RoleBlock>,
     /// A metric to collect.
     #[block(min = 1)]
-    metric: Vec<Metric>,
+    metric: Vec<MetricBlock>,
 }
 
 /// An IAM role to assume.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Role {
+pub struct RoleBlock {
     /// ARN of the role.
     #[attr]
     role_arn: String,
@@ -145,7 +149,7 @@ pub struct Role {
 
 /// A metric to collect.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Metric {
+pub struct MetricBlock {
     /// Name of the metric in CloudWatch.
     #[attr]
     name: String,
@@ -169,7 +173,7 @@ pub struct Metric {
 
 /// Collects metrics for all discovered resources of a service.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Discovery {
+pub struct DiscoveryJob {
     /// CloudWatch namespace of the service, such as `AWS/EC2`.
     #[attr(name = "type")]
     kind: String,
@@ -186,12 +190,12 @@ pub struct Discovery {
     #[attr(default = false)]
     add_cloudwatch_timestamp: bool,
     #[squash]
-    common: Common,
+    common: CommonJobArguments,
 }
 
 /// Collects metrics with a fixed set of dimensions.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Static {
+pub struct StaticJob {
     #[label]
     name: String,
     /// CloudWatch namespace of the metrics.
@@ -201,7 +205,7 @@ pub struct Static {
     #[attr]
     dimensions: BTreeMap<String, String>,
     #[squash]
-    common: Common,
+    common: CommonJobArguments,
 }
 
 /// Collects metrics from a custom namespace.
@@ -222,12 +226,10 @@ pub struct CustomNamespace {
     #[attr(default = false)]
     add_cloudwatch_timestamp: bool,
     #[squash]
-    common: Common,
+    common: CommonJobArguments,
 }
 
-type ArgumentError = (&'static str, String);
-
-impl Default for Decoupled {
+impl Default for DecoupledScraping {
     fn default() -> Self {
         Self {
             enabled: false,
@@ -240,35 +242,36 @@ impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.decoupled_scraping.scrape_interval.is_zero() {
             let why = "needs a scrape_interval greater than 0".to_owned();
-            return Err(("decoupled_scraping", why));
+            return Err(ArgumentError::new("decoupled_scraping", why));
         }
         let jobs = self.jobs()?;
         if jobs.is_empty() {
             let why = "is missing: at least one discovery, static or custom_namespace block is \
                  required";
-            return Err(("discovery", why.to_owned()));
+            return Err(ArgumentError::new("discovery", why));
         }
         for namespace in self.discovery_exported_tags.keys() {
-            let service = Service::named(namespace);
-            let is_there = |service: &Service| {
+            let service = SupportedService::named(namespace);
+            let is_there = |service: &SupportedService| {
                 let mut all = self.discovery.iter();
-                all.any(|job| Service::named(&job.kind).as_ref() == Some(service))
+                all.any(|job| SupportedService::named(&job.kind).as_ref() == Some(service))
             };
             if !service.as_ref().is_some_and(is_there) {
                 let why = format!("contains {namespace:?}, but no discovery block has that type");
-                return Err(("discovery_exported_tags", why));
+                return Err(ArgumentError::new("discovery_exported_tags", why));
             }
         }
         Ok(())
     }
 
     /// Warns about the short service aliases that older Alloy versions used.
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let jobs = self.discovery.iter().map(|job| ("discovery", &job.kind));
         let tags = self.discovery_exported_tags.keys();
         let names = jobs.chain(tags.map(|name| ("discovery_exported_tags", name)));
         let old = names.filter_map(|(argument, name)| {
-            let service = Service::named(name).filter(|service| service.namespace != name)?;
+            let service =
+                SupportedService::named(name).filter(|service| service.namespace != name)?;
             let why = format!(
                 "uses the deprecated alias {name:?}; use {:?}",
                 service.namespace
@@ -278,11 +281,11 @@ impl Arguments {
         old.collect()
     }
 
-    fn jobs(&self) -> Result<Vec<Job>, ArgumentError> {
+    fn jobs(&self) -> Result<Vec<CloudWatchJob>, ArgumentError> {
         let mut jobs = Vec::new();
         for job in &self.discovery {
-            let wrong = |why| ("discovery", why);
-            let service = Service::named(&job.kind).ok_or_else(|| {
+            let wrong = |why| ArgumentError::new("discovery", why);
+            let service = SupportedService::named(&job.kind).ok_or_else(|| {
                 let why = format!(
                     "has the type {:?}, which is not a supported AWS namespace",
                     job.kind
@@ -301,8 +304,8 @@ impl Arguments {
             }
             let mut exported = self.discovery_exported_tags.iter();
             let exported =
-                exported.find(|(name, _)| Service::named(name).as_ref() == Some(&service));
-            let kind = Kind::Discovery {
+                exported.find(|(name, _)| SupportedService::named(name).as_ref() == Some(&service));
+            let kind = JobKind::Discovery {
                 service,
                 search_tags: tags,
                 dimensions: job.dimension_name_requirements.clone(),
@@ -313,18 +316,22 @@ impl Arguments {
             jobs.push(job.common.job(kind, has_time).map_err(wrong)?);
         }
         for job in &self.fixed {
-            let service = Service::named(&job.namespace);
-            let kind = Kind::Static {
+            let service = SupportedService::named(&job.namespace);
+            let kind = JobKind::Static {
                 name: job.name.clone(),
                 namespace: service
                     .map_or(&*job.namespace, |service| service.namespace)
                     .to_owned(),
                 dimensions: job.dimensions.clone(),
             };
-            jobs.push(job.common.job(kind, false).map_err(|why| ("static", why))?);
+            jobs.push(
+                job.common
+                    .job(kind, false)
+                    .map_err(|why| ArgumentError::new("static", why))?,
+            );
         }
         for job in &self.custom_namespace {
-            let kind = Kind::Namespace {
+            let kind = JobKind::Namespace {
                 name: job.name.clone(),
                 namespace: job.namespace.clone(),
                 dimensions: job.dimension_name_requirements.clone(),
@@ -332,14 +339,14 @@ impl Arguments {
             };
             let has_time = job.add_cloudwatch_timestamp;
             let job = job.common.job(kind, has_time);
-            jobs.push(job.map_err(|why| ("custom_namespace", why))?);
+            jobs.push(job.map_err(|why| ArgumentError::new("custom_namespace", why))?);
         }
         Ok(jobs)
     }
 }
 
-impl Common {
-    fn job(&self, kind: Kind, has_time: bool) -> Result<Job, String> {
+impl CommonJobArguments {
+    fn job(&self, kind: JobKind, has_time: bool) -> Result<CloudWatchJob, String> {
         if self.regions.is_empty() {
             return Err("needs at least one region".to_owned());
         }
@@ -347,15 +354,15 @@ impl Common {
             .metric
             .iter()
             .map(|metric| self.metric(metric, has_time));
-        let roles = self.role.iter().map(|role| cloudwatch::Role {
+        let roles = self.role.iter().map(|role| cloudwatch::AssumedRole {
             arn: role.role_arn.clone(),
             external_id: role.external_id.clone(),
         });
         let mut roles: Vec<_> = roles.collect();
         if roles.is_empty() {
-            roles.push(cloudwatch::Role::default());
+            roles.push(cloudwatch::AssumedRole::default());
         }
-        Ok(Job {
+        Ok(CloudWatchJob {
             kind,
             regions: self.regions.clone(),
             roles,
@@ -365,7 +372,11 @@ impl Common {
     }
 
     /// Fills a metric's unset arguments from the job. A zero duration counts as unset.
-    fn metric(&self, metric: &Metric, has_time: bool) -> Result<cloudwatch::Metric, String> {
+    fn metric(
+        &self,
+        metric: &MetricBlock,
+        has_time: bool,
+    ) -> Result<cloudwatch::MetricConfig, String> {
         let name = &metric.name;
         let given = |own: Option<Duration>, of_job: Option<Duration>| {
             let known = |time: &Duration| !time.is_zero();
@@ -385,7 +396,7 @@ impl Common {
             let why = "is shorter than its period, so no data point would be complete";
             return Err(format!("has the metric {name:?} with a length that {why}"));
         }
-        Ok(cloudwatch::Metric {
+        Ok(cloudwatch::MetricConfig {
             name: name.clone(),
             statistics: metric.statistics.clone(),
             period,
@@ -399,25 +410,23 @@ impl Common {
 
 /// Collects metrics from CloudWatch.
 #[derive(Debug)]
-pub struct Metrics {
+pub struct CloudWatchSource {
     instance: String,
     cloudwatch: CloudWatch,
-    decoupled: Decoupled,
+    decoupled: DecoupledScraping,
     /// Result of the last background query.
     found: Mutex<Option<Exposition>>,
 }
 
-impl MetricsSource for Metrics {
+impl MetricsSource for CloudWatchSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "cloudwatch";
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
-        let jobs = arguments
-            .jobs()
-            .map_err(|(name, why)| format!("{name} {why}"))?;
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
+        let jobs = arguments.jobs()?;
         let roles: BTreeSet<_> = jobs.iter().flat_map(|job| job.roles.clone()).collect();
-        let endpoints = client::Endpoints {
+        let endpoints = client::AwsEndpoints {
             sts_region: arguments.sts_region,
             is_fips: !arguments.fips_disabled,
         };
@@ -433,7 +442,7 @@ impl MetricsSource for Metrics {
         self.instance.clone()
     }
 
-    async fn run(&self, _: &ComponentContext) -> Result<(), String> {
+    async fn run(&self, _: &ComponentContext) -> Result<(), ComponentError> {
         if !self.decoupled.enabled {
             return std::future::pending().await;
         }
@@ -446,7 +455,7 @@ impl MetricsSource for Metrics {
         }
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         if !self.decoupled.enabled {
             self.cloudwatch.collect(page).await;
             return Ok(());
@@ -519,7 +528,7 @@ mod tests {
                 ("C", (300, 300), true, false),
             ]
         );
-        assert_eq!(jobs[0].roles, [cloudwatch::Role::default()]);
+        assert_eq!(jobs[0].roles, [cloudwatch::AssumedRole::default()]);
     }
 
     #[test]

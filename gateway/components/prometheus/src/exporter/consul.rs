@@ -25,9 +25,16 @@
 
 use std::{env, time::Duration};
 
-use collectors::consul::{Consul, Options};
-use common::blocks::http_client::{HttpClientArguments, TlsConfig};
-use engine::{graph::ComponentContext, relabel::search, telemetry::Query};
+use collectors::consul::{ConsulCollector, ConsulOptions};
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClientArguments, TlsConfig},
+};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    relabel::search,
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -91,20 +98,25 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.cert_file.is_empty() != self.key_file.is_empty() {
-            return Err(("cert_file", "and key_file must be set together".to_owned()));
+            return Err(ArgumentError::new(
+                "cert_file",
+                "and key_file must be set together",
+            ));
         }
         let filter = search(&self.kv_filter);
-        filter.map_err(|error| ("kv_filter", error.to_string()))?;
+        filter.map_err(|error| ArgumentError::new("kv_filter", error))?;
         let at = self.client().at(&self.url());
-        at.map(drop).map_err(|why| ("server", why))
+        at.map(drop)
+            .map_err(|why| ArgumentError::new("server", why))
     }
 
     fn url(&self) -> String {
-        match self.server.contains("://") {
-            true => self.server.clone(),
-            false => format!("http://{}", self.server),
+        if self.server.contains("://") {
+            self.server.clone()
+        } else {
+            format!("http://{}", self.server)
         }
     }
 
@@ -127,17 +139,17 @@ impl Arguments {
 
 /// Collects metrics from one Consul cluster.
 #[derive(Debug)]
-pub struct Cluster {
+pub struct ConsulSource {
     instance: String,
-    consul: Consul,
+    consul: ConsulCollector,
 }
 
-impl MetricsSource for Cluster {
+impl MetricsSource for ConsulSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "consul";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
         let mut client = arguments.client();
         match variable("CONSUL_HTTP_TOKEN") {
@@ -149,7 +161,7 @@ impl MetricsSource for Cluster {
         }
         let (url, client) = client.at(&arguments.url())?;
         let web = web(&url, &client, arguments.timeout, MAX_RESPONSE_BYTES)?;
-        let options = Options {
+        let options = ConsulOptions {
             allow_stale: arguments.allow_stale,
             require_consistent: arguments.require_consistent,
             key_prefix: arguments.kv_prefix,
@@ -160,7 +172,7 @@ impl MetricsSource for Cluster {
         };
         let instance = instance(&url);
         Ok(Self {
-            consul: Consul::new(web, instance.clone(), options),
+            consul: ConsulCollector::new(web, instance.clone(), options),
             instance,
         })
     }
@@ -169,7 +181,7 @@ impl MetricsSource for Cluster {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.consul.collect(page).await;
         Ok(())
     }

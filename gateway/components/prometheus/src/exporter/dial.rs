@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use collectors::dial::{Dialer, Stream};
 use common::blocks::http_client::TlsConfig;
-use engine::net::dial::{self, Settings};
+use engine::{
+    graph::ComponentError,
+    net::dial::{self, Settings},
+};
 use http::Uri;
 use tokio::net::UnixStream;
 
@@ -13,7 +16,7 @@ use tokio::net::UnixStream;
 ///
 /// # Errors
 /// Fails if a TLS argument or file is invalid.
-pub(super) fn dialer(tls: Option<&TlsConfig>) -> Result<Dialer, String> {
+pub(super) fn dialer(tls: Option<&TlsConfig>) -> Result<Dialer, ComponentError> {
     let scheme = if tls.is_some() { "https" } else { "http" };
     let dialer = Arc::new(dial::Dialer::new(Settings {
         tls: tls.map(|tls| tls.client(&[])).transpose()?,
@@ -31,8 +34,7 @@ pub(super) fn dialer(tls: Option<&TlsConfig>) -> Result<Dialer, String> {
             let uri: Uri = format!("{scheme}://{place}/")
                 .parse()
                 .map_err(|_| format!("invalid address {place:?}: expected host:port"))?;
-            let stream = dialer.dial(&uri, None).await;
-            Ok(Box::new(stream.map_err(|error| error.to_string())?) as Stream)
+            Ok(Box::new(dialer.dial(&uri, None).await?) as Stream)
         })
     }))
 }

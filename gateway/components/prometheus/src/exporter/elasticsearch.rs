@@ -27,9 +27,15 @@
 
 use std::time::Duration;
 
-use collectors::elasticsearch::{Elasticsearch, Options};
-use common::blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig};
-use engine::{graph::ComponentContext, telemetry::Query};
+use collectors::elasticsearch::{ElasticsearchCollector, ElasticsearchOptions};
+use common::{
+    ArgumentError,
+    blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig},
+};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 
 use super::{
@@ -103,9 +109,10 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let at = self.client().at(&self.address);
-        at.map(drop).map_err(|why| ("address", why))
+        at.map(drop)
+            .map_err(|why| ArgumentError::new("address", why))
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
@@ -137,20 +144,20 @@ impl Arguments {
 
 /// Collects metrics from one Elasticsearch cluster.
 #[derive(Debug)]
-pub struct Cluster {
+pub struct ElasticsearchSource {
     instance: String,
-    server: Elasticsearch,
+    server: ElasticsearchCollector,
 }
 
-impl MetricsSource for Cluster {
+impl MetricsSource for ElasticsearchSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "elasticsearch";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let (url, client) = arguments.client().at(&arguments.address)?;
         let web = web(&url, &client, arguments.timeout, MAX_RESPONSE_BYTES)?;
-        let options = Options {
+        let options = ElasticsearchOptions {
             node: Some(arguments.node).filter(|_| !arguments.all),
             indices: arguments.indices,
             shards: arguments.shards,
@@ -169,7 +176,7 @@ impl MetricsSource for Cluster {
         }
         Ok(Self {
             instance: instance(&url),
-            server: Elasticsearch::new(web, shown, options),
+            server: ElasticsearchCollector::new(web, shown, options),
         })
     }
 
@@ -177,7 +184,7 @@ impl MetricsSource for Cluster {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.server.collect(page).await;
         Ok(())
     }

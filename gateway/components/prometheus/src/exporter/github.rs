@@ -26,9 +26,15 @@
 
 use std::{fs, time::Duration};
 
-use collectors::github::{App, GitHub, Options};
-use common::blocks::http_client::{Authorization, HttpClientArguments};
-use engine::{graph::ComponentContext, telemetry::Query};
+use collectors::github::{GitHub, GitHubApp, GitHubOptions};
+use common::{
+    ArgumentError, ArgumentWarning,
+    blocks::http_client::{Authorization, HttpClientArguments},
+};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -79,25 +85,24 @@ pub struct Arguments {
     github_rate_limit: f64,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         let has_token = !self.api_token.expose().is_empty() || !self.api_token_file.is_empty();
         if has_token && self.has_app() {
             let why = "and an API token are mutually exclusive".to_owned();
-            return Err(("github_app_id", why));
+            return Err(ArgumentError::new("github_app_id", why));
         }
         let mut names = self.repositories.iter();
         if let Some(name) = names.find(|name| name.split('/').count() != 2) {
             let why = format!("contains {name:?}: expected owner/name");
-            return Err(("repositories", why));
+            return Err(ArgumentError::new("repositories", why));
         }
         let at = HttpClientArguments::default().at(&self.api_url);
-        at.map(drop).map_err(|why| ("api_url", why))
+        at.map(drop)
+            .map_err(|why| ArgumentError::new("api_url", why))
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut found = Vec::new();
         let of_app = [
             ("github_app_id", self.github_app_id != 0),
@@ -144,13 +149,13 @@ impl Arguments {
         }
     }
 
-    fn app(&self) -> Result<Option<App>, String> {
+    fn app(&self) -> Result<Option<GitHubApp>, String> {
         if !self.has_app() {
             return Ok(None);
         }
         let path = &self.github_app_key_path;
         let key = fs::read(path).map_err(|error| format!("github_app_key_path: {path}: {error}"));
-        let app = App::new(self.github_app_id, self.github_app_installation_id, &key?);
+        let app = GitHubApp::new(self.github_app_id, self.github_app_installation_id, &key?);
         app.map(Some)
             .map_err(|why| format!("github_app_key_path: {path} {why}"))
     }
@@ -158,20 +163,20 @@ impl Arguments {
 
 /// Collects metrics of GitHub repositories.
 #[derive(Debug)]
-pub struct Repositories {
+pub struct GitHubSource {
     instance: String,
     github: GitHub,
 }
 
-impl MetricsSource for Repositories {
+impl MetricsSource for GitHubSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "github";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let (url, client) = arguments.client().at(&arguments.api_url)?;
         let web = web(&url, &client, TIMEOUT, MAX_RESPONSE_BYTES)?;
-        let options = Options {
+        let options = GitHubOptions {
             app: arguments.app()?,
             repositories: arguments.repositories,
             organizations: arguments.organizations,
@@ -187,7 +192,7 @@ impl MetricsSource for Repositories {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
-        self.github.collect(page).await
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
+        Ok(self.github.collect(page).await?)
     }
 }

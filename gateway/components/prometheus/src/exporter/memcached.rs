@@ -22,9 +22,13 @@
 
 use std::time::Duration;
 
-use collectors::memcached::Memcached;
-use common::blocks::http_client::TlsConfig;
-use engine::{graph::ComponentContext, net::listener::has_port, telemetry::Query};
+use collectors::memcached::MemcachedCollector;
+use common::{ArgumentError, blocks::http_client::TlsConfig};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    net::listener::has_port,
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 
 use super::{MetricsSource, dial::dialer};
@@ -46,7 +50,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.address.starts_with('/') || has_port(&self.address) {
             Ok(())
         } else {
@@ -54,27 +58,27 @@ impl Arguments {
                 "{:?} is not host:port, such as localhost:11211",
                 self.address
             );
-            Err(("address", why))
+            Err(ArgumentError::new("address", why))
         }
     }
 }
 
 /// Collects metrics from one memcached server.
 #[derive(Debug)]
-pub struct Server {
+pub struct MemcachedSource {
     address: String,
-    memcached: Memcached,
+    memcached: MemcachedCollector,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for MemcachedSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "memcached";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let dialer = dialer(arguments.tls_config.as_ref())?;
         let address = arguments.address;
-        let memcached = Memcached::new(dialer, address.clone(), arguments.timeout);
+        let memcached = MemcachedCollector::new(dialer, address.clone(), arguments.timeout);
         Ok(Self { address, memcached })
     }
 
@@ -82,7 +86,7 @@ impl MetricsSource for Server {
         self.address.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.memcached.collect(page).await;
         Ok(())
     }

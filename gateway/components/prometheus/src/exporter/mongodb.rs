@@ -32,9 +32,12 @@
 
 use std::time::Duration;
 
-use collectors::mongodb::{Address, MongoDb, Options};
-use common::blocks::http_client::TlsConfig;
-use engine::{graph::ComponentContext, telemetry::Query};
+use collectors::mongodb::{ConnectionString, MongoDb, MongoDbOptions};
+use common::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -107,15 +110,15 @@ pub struct Arguments {
     enable_pbm_metrics: bool,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        let address = Address::parse(self.mongodb_uri.expose());
-        address.map(drop).map_err(|why| ("mongodb_uri", why))
+        let address = ConnectionString::parse(self.mongodb_uri.expose());
+        address
+            .map(drop)
+            .map_err(|error| ArgumentError::new("mongodb_uri", error))
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let need_discovery = [
             ("enable_coll_stats", self.enable_coll_stats),
             ("enable_index_stats", self.enable_index_stats),
@@ -128,11 +131,11 @@ impl Arguments {
         lost.map(|(name, _)| (name, why.to_owned())).collect()
     }
 
-    fn options(&self) -> Options {
+    fn options(&self) -> MongoDbOptions {
         let all = self.collect_all;
         let collections = |is_wanted: bool| all || (self.discovering_mode && is_wanted);
         let operations = all || self.enable_currentop_metrics;
-        Options {
+        MongoDbOptions {
             is_direct: self.direct_connect,
             has_old_names: self.compatible_mode,
             databases: all || self.enable_db_stats,
@@ -155,19 +158,19 @@ impl Arguments {
 
 /// Collects metrics from a MongoDB server or replica set.
 #[derive(Debug)]
-pub struct Server {
+pub struct MongoDbSource {
     instance: String,
     mongodb: MongoDb,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for MongoDbSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "mongodb";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let text = arguments.mongodb_uri.expose();
-        let address = Address::parse(text).map_err(|why| format!("mongodb_uri {why}"))?;
+        let address = ConnectionString::parse(text).map_err(|why| format!("mongodb_uri {why}"))?;
         let tls = address.tls.as_ref().map(|tls| TlsConfig {
             ca_file: tls.ca_file.clone(),
             // One file contains both the certificate and the key.
@@ -178,7 +181,7 @@ impl MetricsSource for Server {
         });
         let dialer = dialer(tls.as_ref())?;
         Ok(Self {
-            instance: Address::place(text),
+            instance: ConnectionString::place(text),
             mongodb: MongoDb::new(address, dialer, arguments.options()),
         })
     }
@@ -187,7 +190,7 @@ impl MetricsSource for Server {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.mongodb.collect(page).await;
         Ok(())
     }

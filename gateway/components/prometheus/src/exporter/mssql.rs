@@ -44,9 +44,12 @@
 
 use std::time::Duration;
 
-use collectors::mssql::{Encryption, Options, Queries, Source, SqlServer};
-use common::blocks::http_client::TlsConfig;
-use engine::{graph::ComponentContext, telemetry::Query};
+use collectors::mssql::{DataSource, EncryptionMode, QuerySet, SqlServer, SqlServerOptions};
+use common::{ArgumentError, blocks::http_client::TlsConfig};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::{OptionalSecret, Secret};
 
@@ -85,50 +88,52 @@ pub struct Arguments {
     query_config: OptionalSecret,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.timeout.is_zero() {
-            return Err(("timeout", "must be greater than 0".to_owned()));
+            return Err(ArgumentError::new("timeout", "must be greater than 0"));
         }
         for (name, count) in [
             ("max_idle_connections", self.max_idle_connections),
             ("max_open_connections", self.max_open_connections),
         ] {
             if count < 1 {
-                return Err((name, "must be at least 1".to_owned()));
+                return Err(ArgumentError::new(name, "must be at least 1"));
             }
         }
         self.queries()?;
-        let source = Source::parse(self.connection_string.expose());
-        source.map(drop).map_err(|why| ("connection_string", why))
+        let source = DataSource::parse(self.connection_string.expose());
+        source
+            .map(drop)
+            .map_err(|error| ArgumentError::new("connection_string", error))
     }
 
-    fn queries(&self) -> Result<Queries, ArgumentError> {
+    fn queries(&self) -> Result<QuerySet, ArgumentError> {
         match self.query_config.expose().trim() {
-            "" => Ok(Queries::default()),
-            text => Queries::parse(text).map_err(|why| ("query_config", why)),
+            "" => Ok(QuerySet::default()),
+            text => {
+                QuerySet::parse(text).map_err(|error| ArgumentError::new("query_config", error))
+            }
         }
     }
 }
 
 /// Collects metrics from one SQL Server instance.
 #[derive(Debug)]
-pub struct Server {
+pub struct SqlServerSource {
     instance: String,
     server: SqlServer,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for SqlServerSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "mssql";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
-        let said = |(name, why): ArgumentError| format!("{name} {why}");
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let text = arguments.connection_string.expose();
-        let source = Source::parse(text).map_err(|why| said(("connection_string", why)))?;
+        let source =
+            DataSource::parse(text).map_err(|why| ArgumentError::new("connection_string", why))?;
         let tls = TlsConfig {
             ca_file: source.certificate_file.clone(),
             insecure_skip_verify: source.trusts_all,
@@ -136,18 +141,18 @@ impl MetricsSource for Server {
         };
         // ALPN applies only in strict mode, where TLS starts before TDS.
         let tls = match source.encryption {
-            Encryption::Never => None,
-            Encryption::Strict => Some(tls.client(&["tds/8.0"])?),
-            Encryption::Preferred | Encryption::Required => Some(tls.client(&[])?),
+            EncryptionMode::Never => None,
+            EncryptionMode::Strict => Some(tls.client(&["tds/8.0"])?),
+            EncryptionMode::Preferred | EncryptionMode::Required => Some(tls.client(&[])?),
         };
         Ok(Self {
-            instance: Source::place(text),
-            server: SqlServer::new(Options {
+            instance: DataSource::place(text),
+            server: SqlServer::new(SqlServerOptions {
                 source,
                 dialer: dialer(None)?,
                 tls: tls.map(|tls| tls.config()).transpose()?,
                 lifetime: arguments.max_connection_lifetime,
-                queries: arguments.queries().map_err(said)?,
+                queries: arguments.queries()?,
                 name: arguments.connection_name,
                 limit: arguments.timeout.saturating_sub(RESERVE).max(RESERVE),
             }),
@@ -158,7 +163,7 @@ impl MetricsSource for Server {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
-        self.server.collect(page).await
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
+        Ok(self.server.collect(page).await?)
     }
 }

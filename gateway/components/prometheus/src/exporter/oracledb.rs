@@ -60,8 +60,14 @@ use std::{
     time::Duration,
 };
 
-use collectors::oracledb::{Database, Login, Options, Oracle, Source};
-use engine::{graph::ComponentContext, telemetry::Query};
+use collectors::oracledb::{
+    DataSource, DatabaseConfig, LoginCredentials, OracleCollector, OracleOptions, SourceError,
+};
+use common::{ArgumentError, ArgumentWarning};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -128,17 +134,15 @@ pub struct DatabaseBlock {
     labels: BTreeMap<String, String>,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.query_timeout == 0 {
-            return Err(("query_timeout", "must be at least 1".to_owned()));
+            return Err(ArgumentError::new("query_timeout", "must be at least 1"));
         }
         self.databases().map(drop)
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let has_blocks = !self.databases.is_empty();
         let argument = if has_blocks {
             "database"
@@ -167,8 +171,8 @@ impl Arguments {
         warnings
     }
 
-    fn databases(&self) -> Result<Vec<Database>, ArgumentError> {
-        let wrong = |why: &str| Err(("connection_string", why.to_owned()));
+    fn databases(&self) -> Result<Vec<DatabaseConfig>, ArgumentError> {
+        let wrong = |why: &str| Err(ArgumentError::new("connection_string", why));
         match (self.connection_string.expose(), &*self.databases) {
             ("", []) => wrong("is required if there is no database block"),
             ("", blocks) => {
@@ -185,7 +189,7 @@ impl Arguments {
                     database.map_err(|why| format!("{name:?}: connection_string {why}"))
                 };
                 let databases: Result<_, _> = blocks.iter().map(database).collect();
-                databases.map_err(|why| ("database", why))
+                databases.map_err(|why| ArgumentError::new("database", why))
             }
             (_, []) => {
                 let block = DatabaseBlock {
@@ -196,7 +200,9 @@ impl Arguments {
                     labels: BTreeMap::new(),
                 };
                 let database = block.database();
-                Ok(vec![database.map_err(|why| ("connection_string", why))?])
+                Ok(vec![database.map_err(|error| {
+                    ArgumentError::new("connection_string", error)
+                })?])
             }
             _ => wrong("and database blocks are mutually exclusive"),
         }
@@ -204,41 +210,40 @@ impl Arguments {
 }
 
 impl DatabaseBlock {
-    fn database(&self) -> Result<Database, String> {
-        let login = Login {
+    fn database(&self) -> Result<DatabaseConfig, SourceError> {
+        let login = LoginCredentials {
             user: &self.username,
             password: self.password.expose(),
         };
-        Ok(Database {
+        Ok(DatabaseConfig {
             name: self.name.clone(),
             labels: self.labels.clone(),
-            source: Source::parse(self.connection_string.expose(), login)?,
+            source: DataSource::parse(self.connection_string.expose(), login)?,
         })
     }
 }
 
 /// Collects metrics from the configured Oracle databases.
 #[derive(Debug)]
-pub struct Databases {
+pub struct OracleSource {
     instance: String,
-    oracle: Oracle,
+    oracle: OracleCollector,
 }
 
-impl MetricsSource for Databases {
+impl MetricsSource for OracleSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "oracledb";
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
-        let databases = arguments.databases();
-        let databases = databases.map_err(|(name, why)| format!("{name} {why}"))?;
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
+        let databases = arguments.databases()?;
         let instance = match &*databases {
             [only] if !only.source.place().is_empty() => only.source.place().to_owned(),
             _ => ctx.id().to_string(),
         };
         let path = |path: String| (!path.is_empty()).then(|| path.into());
         let custom = arguments.custom_metrics.into_iter();
-        let oracle = Oracle::new(Options {
+        let oracle = OracleCollector::new(OracleOptions {
             databases,
             default_metrics: path(arguments.default_metrics),
             custom_metrics: custom.filter_map(path).collect(),
@@ -251,7 +256,11 @@ impl MetricsSource for Databases {
         self.instance.clone()
     }
 
-    async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(
+        &self,
+        query: &ScrapeQuery,
+        page: &mut Exposition,
+    ) -> Result<(), ComponentError> {
         let patience = query.patience.filter(|patience| !patience.is_zero());
         let patience = patience
             .unwrap_or(SCRAPE_TIMEOUT)

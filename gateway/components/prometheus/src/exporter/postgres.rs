@@ -38,8 +38,15 @@
 
 use std::{collections::BTreeSet, env, path::PathBuf};
 
-use collectors::postgres::{Options, Postgres, Source, Statements, collector, default_collectors};
-use engine::{graph::ComponentContext, telemetry::Query};
+use collectors::postgres::{
+    DataSource, PostgresCollector, PostgresOptions, StatStatementsOptions, collector,
+    default_collectors,
+};
+use common::{ArgumentError, ArgumentWarning};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -71,7 +78,7 @@ pub struct Arguments {
     enabled_collectors: Vec<String>,
     /// Discovers the other databases on each server and runs the custom queries in them.
     #[block(default)]
-    autodiscovery: Autodiscovery,
+    autodiscovery: AutodiscoveryBlock,
     /// Configures the `stat_statements` collector.
     #[block(default)]
     stat_statements: StatStatements,
@@ -79,7 +86,7 @@ pub struct Arguments {
 
 /// Settings for database discovery.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Autodiscovery {
+pub struct AutodiscoveryBlock {
     /// Enables database discovery.
     #[attr(default)]
     enabled: bool,
@@ -111,23 +118,21 @@ pub struct StatStatements {
     exclude_users: Vec<String>,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.disable_default_metrics && self.custom_queries_config_path.is_empty() {
             let why = "must be set when disable_default_metrics is true";
-            return Err(("custom_queries_config_path", why.to_owned()));
+            return Err(ArgumentError::new("custom_queries_config_path", why));
         }
         if self.disable_default_metrics && !self.enabled_collectors.is_empty() {
             let why = "cannot be set when disable_default_metrics is true";
-            return Err(("enabled_collectors", why.to_owned()));
+            return Err(ArgumentError::new("enabled_collectors", why));
         }
         self.collectors()?;
         sources(self.data_source_names.iter().map(Secret::expose)).map(drop)
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut found = Vec::new();
         if self.autodiscovery.enabled && self.custom_queries_config_path.is_empty() {
             let why = "applies only to the queries of custom_queries_config_path, which is not set; \
@@ -154,13 +159,13 @@ impl Arguments {
         let known = |name: &String| {
             collector(name).ok_or_else(|| {
                 let why = format!("contains the unknown collector {name:?}");
-                ("enabled_collectors", why)
+                ArgumentError::new("enabled_collectors", why)
             })
         };
         self.enabled_collectors.iter().map(known).collect()
     }
 
-    fn options(self) -> Result<Options, ArgumentError> {
+    fn options(self) -> Result<PostgresOptions, ArgumentError> {
         let mut found = sources(self.data_source_names.iter().map(Secret::expose))?;
         if found.is_empty() {
             let names = env::var(VARIABLE).unwrap_or_default();
@@ -168,16 +173,16 @@ impl Arguments {
         }
         if found.is_empty() {
             let why = format!("is not set, and neither is the environment variable {VARIABLE}");
-            return Err(("data_source_names", why));
+            return Err(ArgumentError::new("data_source_names", why));
         }
         self.about(found)
     }
 
     /// Builds the exporter options for `sources`.
-    fn about(self, sources: Vec<Source>) -> Result<Options, ArgumentError> {
-        let usual = Statements::default();
+    fn about(self, sources: Vec<DataSource>) -> Result<PostgresOptions, ArgumentError> {
+        let usual = StatStatementsOptions::default();
         let or = |value, usual| if value == 0 { usual } else { value };
-        Ok(Options {
+        Ok(PostgresOptions {
             sources,
             collectors: self.collectors()?,
             defaults: !self.disable_default_metrics,
@@ -187,7 +192,7 @@ impl Arguments {
             discovery: self.autodiscovery.enabled,
             included_databases: self.autodiscovery.database_allowlist,
             excluded_databases: self.autodiscovery.database_denylist,
-            statements: Statements {
+            statements: StatStatementsOptions {
                 texts: self.stat_statements.include_query,
                 length: or(self.stat_statements.query_length, usual.length),
                 limit: or(self.stat_statements.limit, usual.limit),
@@ -209,57 +214,60 @@ impl Arguments {
     ///
     /// # Errors
     /// Fails if the arguments are invalid.
-    pub fn of(self, source: Source, excluded_databases: &[String]) -> Result<Postgres, String> {
-        let options = self.about(vec![source]);
-        let mut options = options.map_err(|(name, why)| format!("{name} {why}"))?;
+    pub fn of(
+        self,
+        source: DataSource,
+        excluded_databases: &[String],
+    ) -> Result<PostgresCollector, ArgumentError> {
+        let mut options = self.about(vec![source])?;
         options
             .excluded_databases
             .extend_from_slice(excluded_databases);
-        Ok(Postgres::new(options))
+        Ok(PostgresCollector::new(options))
     }
 }
 
 /// Creates an exporter with the default options.
-pub fn usual(source: Source, excluded_databases: &[String]) -> Postgres {
-    Postgres::new(Options {
+pub fn usual(source: DataSource, excluded_databases: &[String]) -> PostgresCollector {
+    PostgresCollector::new(PostgresOptions {
         sources: vec![source],
         collectors: default_collectors().collect(),
         defaults: true,
         settings: true,
         excluded_databases: excluded_databases.to_vec(),
-        ..Options::default()
+        ..PostgresOptions::default()
     })
 }
 
-fn sources<'a>(names: impl Iterator<Item = &'a str>) -> Result<Vec<Source>, ArgumentError> {
+fn sources<'a>(names: impl Iterator<Item = &'a str>) -> Result<Vec<DataSource>, ArgumentError> {
     let read = |(at, name)| {
-        Source::parse(name).map_err(|why| ("data_source_names", format!("entry {} {why}", at + 1)))
+        DataSource::parse(name).map_err(|why| {
+            ArgumentError::new("data_source_names", format!("entry {} {why}", at + 1))
+        })
     };
     names.enumerate().map(read).collect()
 }
 
 /// Collects metrics from PostgreSQL servers.
 #[derive(Debug)]
-pub struct Servers {
-    postgres: Postgres,
+pub struct PostgresSource {
+    postgres: PostgresCollector,
     instance: String,
 }
 
-impl MetricsSource for Servers {
+impl MetricsSource for PostgresSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "postgres";
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
-        let options = arguments
-            .options()
-            .map_err(|(name, why)| format!("{name} {why}"))?;
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
+        let options = arguments.options()?;
         let instance = match &options.sources[..] {
             [source] => source.instance(),
             _ => ctx.id().to_string(),
         };
         Ok(Self {
-            postgres: Postgres::new(options),
+            postgres: PostgresCollector::new(options),
             instance,
         })
     }
@@ -268,7 +276,7 @@ impl MetricsSource for Servers {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.postgres.collect(page).await;
         Ok(())
     }

@@ -24,9 +24,14 @@
 
 use std::{fs, time::Duration};
 
-use collectors::redis::{Address, Key, Options, Password, Redis, account};
-use common::blocks::http_client::TlsConfig;
-use engine::{graph::ComponentContext, telemetry::Query};
+use collectors::redis::{
+    KeyListError, KeyPattern, PasswordSource, RedisAddress, RedisCollector, RedisOptions, account,
+};
+use common::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -142,25 +147,27 @@ pub struct Arguments {
     tls_client_key_file: String,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        Address::parse(&self.redis_addr).map_err(|why| ("redis_addr", why))?;
+        RedisAddress::parse(&self.redis_addr)
+            .map_err(|error| ArgumentError::new("redis_addr", error))?;
         for (name, list) in self.keys() {
-            keys(list).map_err(|why| (name, why))?;
+            keys(list).map_err(|error| ArgumentError::new(name, error))?;
         }
         let both = |other: &str| format!("and {other} are mutually exclusive");
         if !self.script_path.is_empty() && !self.script_paths.is_empty() {
-            return Err(("script_path", both("script_paths")));
+            return Err(ArgumentError::new("script_path", both("script_paths")));
         }
         if !self.redis_password_file.is_empty() && !self.redis_password_map_file.is_empty() {
-            return Err(("redis_password_file", both("redis_password_map_file")));
+            return Err(ArgumentError::new(
+                "redis_password_file",
+                both("redis_password_map_file"),
+            ));
         }
         Ok(())
     }
 
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut found = Vec::new();
         let (cert, key) = (&*self.tls_client_cert_file, &*self.tls_client_key_file);
         if cert.is_empty() != key.is_empty() {
@@ -195,13 +202,13 @@ impl Arguments {
         ]
     }
 
-    fn password(&self) -> Password {
+    fn password(&self) -> PasswordSource {
         let given = self.redis_password.as_ref().map_or("", Secret::expose);
         match (&*self.redis_password_file, &*self.redis_password_map_file) {
-            ("", "") if given.is_empty() => Password::None,
-            ("", "") => Password::Text(given.to_owned()),
-            ("", map) => Password::Map(map.into(), given.to_owned()),
-            (file, _) => Password::File(file.into()),
+            ("", "") if given.is_empty() => PasswordSource::None,
+            ("", "") => PasswordSource::Text(given.to_owned()),
+            ("", map) => PasswordSource::Map(map.into(), given.to_owned()),
+            (file, _) => PasswordSource::File(file.into()),
         }
     }
 
@@ -218,9 +225,9 @@ impl Arguments {
         scripts.collect()
     }
 
-    fn options(&self) -> Result<Options, String> {
+    fn options(&self) -> Result<RedisOptions, ComponentError> {
         let address =
-            Address::parse(&self.redis_addr).map_err(|why| format!("redis_addr {why}"))?;
+            RedisAddress::parse(&self.redis_addr).map_err(|why| format!("redis_addr {why}"))?;
         let (cert_file, key_file) = pair(&self.tls_client_cert_file, &self.tls_client_key_file);
         let tls = address.is_encrypted().then(|| TlsConfig {
             ca_file: self.tls_ca_cert_file.clone(),
@@ -232,7 +239,7 @@ impl Arguments {
         let password = self.password();
         // Fail early if a password file is unreadable. It is read again for each connection.
         account(&address, &self.redis_user, &password)?;
-        Ok(Options {
+        Ok(RedisOptions {
             dialer: dialer(tls.as_ref())?,
             address,
             user: self.redis_user.clone(),
@@ -265,28 +272,28 @@ impl Arguments {
     }
 }
 
-fn keys(list: &[String]) -> Result<Vec<Key>, String> {
-    let keys: Result<Vec<_>, _> = list.iter().map(|text| Key::parse(text)).collect();
+fn keys(list: &[String]) -> Result<Vec<KeyPattern>, KeyListError> {
+    let keys: Result<Vec<_>, _> = list.iter().map(|text| KeyPattern::parse(text)).collect();
     Ok(keys?.into_iter().flatten().collect())
 }
 
 /// Collects metrics from one Redis server.
 #[derive(Debug)]
-pub struct Server {
+pub struct RedisSource {
     instance: String,
-    redis: Redis,
+    redis: RedisCollector,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for RedisSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "redis";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let options = arguments.options()?;
         Ok(Self {
             instance: options.address.to_string(),
-            redis: Redis::new(options),
+            redis: RedisCollector::new(options),
         })
     }
 
@@ -294,7 +301,7 @@ impl MetricsSource for Server {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.redis.collect(page).await;
         Ok(())
     }
@@ -335,7 +342,7 @@ mod tests {
             ("script_path = \"/nowhere/a.lua\"", "/nowhere/a.lua"),
         ] {
             let arguments = decode::<Arguments>(&format!("redis_addr = \"a\"\n{text}")).unwrap();
-            let error = arguments.options().unwrap_err();
+            let error = arguments.options().unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
     }

@@ -45,8 +45,17 @@
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
-use collectors::snmp::{Config, Request, Settings, Snmp};
-use engine::{discovery::Target, graph::ComponentContext, relabel, telemetry::Query};
+use collectors::{
+    BoxError,
+    snmp::{ScrapeRequest, ScrapeSettings, SnmpCollector, SnmpConfig},
+};
+use common::{ArgumentError, ArgumentWarning};
+use engine::{
+    discovery::Target,
+    graph::{ComponentContext, ComponentError},
+    relabel,
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 use syntax::OptionalSecret;
@@ -90,14 +99,14 @@ pub struct Arguments {
     config_files: Vec<String>,
     /// Whether the configured modules and auths `replace` the built-in ones or `merge` with them.
     #[attr(default)]
-    config_merge_strategy: Strategy,
+    config_merge_strategy: ConfigMergeStrategy,
     /// Devices to query, as maps with the keys `name`, `address` (or `__address__`), `module`,
     /// `auth`, `walk_params` and `snmp_context`. Other keys become labels.
     #[attr(default)]
     targets: Vec<Target>,
     /// A device to query.
     #[block(default)]
-    target: Vec<Device>,
+    target: Vec<TargetBlock>,
     /// Named walk settings, which devices select with `walk_params`.
     #[block(default)]
     walk_param: Vec<WalkParam>,
@@ -105,7 +114,7 @@ pub struct Arguments {
 
 /// How configured modules and auths combine with the built-in ones.
 #[derive(syntax::Keyword, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Strategy {
+pub enum ConfigMergeStrategy {
     /// Use only the configured ones.
     #[default]
     Replace,
@@ -115,7 +124,7 @@ pub enum Strategy {
 
 /// A device to query.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct Device {
+pub struct TargetBlock {
     #[label]
     name: String,
     /// Address of the device: `host` or `host:port`, optionally prefixed with `tcp://`.
@@ -157,8 +166,6 @@ pub struct WalkParam {
     use_unconnected_udp_socket: bool,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         let given = [
@@ -168,11 +175,14 @@ impl Arguments {
         ];
         let mut given = given.into_iter().filter(|(_, is_given)| *is_given);
         if let (Some((first, _)), Some((second, _))) = (given.next(), given.next()) {
-            return Err((second, format!("and {first} are mutually exclusive")));
+            return Err(ArgumentError::new(
+                second,
+                format!("and {first} are mutually exclusive"),
+            ));
         }
         if !self.targets.is_empty() && !self.target.is_empty() {
             let why = "and target blocks are mutually exclusive";
-            return Err(("targets", why.to_owned()));
+            return Err(ArgumentError::new("targets", why));
         }
         for target in &self.targets {
             for (names, missing) in [
@@ -183,7 +193,10 @@ impl Arguments {
                     .iter()
                     .all(|name| target.get(name).unwrap_or_default().is_empty())
                 {
-                    return Err(("targets", format!("has an entry without {missing}")));
+                    return Err(ArgumentError::new(
+                        "targets",
+                        format!("has an entry without {missing}"),
+                    ));
                 }
             }
         }
@@ -192,22 +205,24 @@ impl Arguments {
 
     /// Warns about devices with an unknown module, auth or walk settings. Configuration files are
     /// not checked here.
-    fn warnings(&self) -> Vec<ArgumentError> {
+    fn warnings(&self) -> Vec<ArgumentWarning> {
         let has_files = !self.config_file.is_empty() || !self.config_files.is_empty();
         let Some(snmp) = self.config().ok().filter(|_| !has_files) else {
             return Vec::new();
         };
-        let snmp = Snmp::new(snmp, 1);
+        let snmp = SnmpCollector::new(snmp, 1);
         let list = self.list();
         let checked = self.devices().into_iter().filter_map(|device| {
-            let request = Request {
+            let request = ScrapeRequest {
                 device: device.address,
                 modules: modules(&device.module),
                 auth: auth(&device.auth),
-                ..Request::default()
+                ..ScrapeRequest::default()
             };
             let settings = self.settings(&device.walk_params).map(drop);
-            let why = settings.and_then(|()| snmp.check(&request)).err()?;
+            let why = settings
+                .and_then(|()| snmp.check(&request).map_err(|error| error.to_string()))
+                .err()?;
             Some((list, format!("{:?} cannot be queried: {why}", device.name)))
         });
         checked.collect()
@@ -223,14 +238,14 @@ impl Arguments {
     }
 
     /// Returns the devices from either `target` blocks or `targets`.
-    fn devices(&self) -> Vec<Device> {
+    fn devices(&self) -> Vec<TargetBlock> {
         if !self.target.is_empty() {
             return self.target.clone();
         }
         let devices = self.targets.iter().map(|target| {
             let of = |name: &str| target.get(name).unwrap_or_default().to_owned();
             let others = target.iter().filter(|(name, _)| !SETTINGS.contains(name));
-            Device {
+            TargetBlock {
                 name: of("name"),
                 address: match target.get("address") {
                     Some(address) => address.to_owned(),
@@ -249,13 +264,13 @@ impl Arguments {
     }
 
     /// Looks up walk settings. An empty name selects the defaults.
-    fn settings(&self, name: &str) -> Result<Settings, String> {
+    fn settings(&self, name: &str) -> Result<ScrapeSettings, String> {
         if name.is_empty() {
-            return Ok(Settings::default());
+            return Ok(ScrapeSettings::default());
         }
         let found = self.walk_param.iter().find(|it| it.name == name);
         let found = found.ok_or_else(|| format!("unknown walk_param {name:?}"))?;
-        Ok(Settings {
+        Ok(ScrapeSettings {
             // As in Alloy, 0 means unset.
             max_repetitions: found.max_repetitions.filter(|number| *number > 0),
             retries: found.retries,
@@ -265,21 +280,22 @@ impl Arguments {
     }
 
     /// Loads the configured modules and auths, and applies the merge strategy.
-    fn config(&self) -> Result<Config, String> {
-        let mut given = Config::default();
+    fn config(&self) -> Result<SnmpConfig, String> {
+        let mut given = SnmpConfig::default();
         if let Some(text) = &self.config {
-            let read = Config::parse(text.expose(), &compile);
+            let read = SnmpConfig::parse(text.expose(), &compile);
             given = read.map_err(|why| format!("config: {why}"))?;
         }
         let file = Some(&self.config_file).filter(|path| !path.is_empty());
         for path in file.into_iter().chain(&self.config_files) {
             let text = fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
-            given.merge(Config::parse(&text, &compile).map_err(|why| format!("{path}: {why}"))?);
+            given
+                .merge(SnmpConfig::parse(&text, &compile).map_err(|why| format!("{path}: {why}"))?);
         }
         match self.config_merge_strategy {
-            Strategy::Replace if !given.is_empty() => Ok(given),
+            ConfigMergeStrategy::Replace if !given.is_empty() => Ok(given),
             _ => {
-                let mut all = Config::built_in(&compile)?;
+                let mut all = SnmpConfig::built_in(&compile).map_err(|error| error.to_string())?;
                 all.merge(given);
                 Ok(all)
             }
@@ -287,22 +303,22 @@ impl Arguments {
     }
 }
 
-fn compile(source: &str) -> Result<Regex, String> {
-    relabel::search(source).map_err(|error| error.to_string())
+fn compile(source: &str) -> Result<Regex, BoxError> {
+    Ok(relabel::search(source)?)
 }
 
 /// Queries an SNMP device for each scrape.
 #[derive(Debug)]
-pub struct Network {
+pub struct SnmpSource {
     arguments: Arguments,
-    devices: Vec<Device>,
+    devices: Vec<TargetBlock>,
     id: String,
-    snmp: Snmp,
+    snmp: SnmpCollector,
 }
 
-impl Network {
+impl SnmpSource {
     /// Builds a request from the scrape's URL parameters.
-    fn request(&self, query: &Query) -> Result<Request, String> {
+    fn request(&self, query: &ScrapeQuery) -> Result<ScrapeRequest, String> {
         let parameter = |name: &str| {
             let mut values = query.all(name).filter(|value| !value.is_empty());
             match (values.next(), values.next()) {
@@ -316,7 +332,7 @@ impl Network {
         }
         let device = self.devices.iter().find(|device| device.name == target);
         let context = parameter("snmp_context")?;
-        Ok(Request {
+        Ok(ScrapeRequest {
             device: device.map_or(target, |device| device.address.clone()),
             modules: modules(&parameter("module")?),
             auth: auth(&parameter("auth")?),
@@ -345,16 +361,16 @@ fn auth(name: &str) -> String {
     name.to_owned()
 }
 
-impl MetricsSource for Network {
+impl MetricsSource for SnmpSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "snmp";
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             devices: arguments.devices(),
             id: ctx.id().to_string(),
-            snmp: Snmp::new(arguments.config()?, arguments.concurrency),
+            snmp: SnmpCollector::new(arguments.config()?, arguments.concurrency),
             arguments,
         })
     }
@@ -381,13 +397,17 @@ impl MetricsSource for Network {
         targets.collect()
     }
 
-    async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(
+        &self,
+        query: &ScrapeQuery,
+        page: &mut Exposition,
+    ) -> Result<(), ComponentError> {
         let request = self.request(query)?;
-        self.snmp.collect(&request, page).await
+        Ok(self.snmp.collect(&request, page).await?)
     }
 }
 
-impl Device {
+impl TargetBlock {
     /// The URL parameters that select this device in a scrape.
     fn parameters(&self) -> Vec<(String, String)> {
         let parameters = [

@@ -30,9 +30,16 @@
 
 use std::time::Duration;
 
-use collectors::squid::Squid;
-use common::blocks::http_client::{BasicAuth, HttpClientArguments};
-use engine::{graph::ComponentContext, net::listener::has_port, telemetry::Query};
+use collectors::squid::SquidCollector;
+use common::{
+    ArgumentError,
+    blocks::http_client::{BasicAuth, HttpClientArguments},
+};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    net::listener::has_port,
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -60,7 +67,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let is_place = has_port(&self.address) && !self.address.starts_with(':');
         let url = self.client().at(&format!("http://{}", self.address));
         match (is_place, url) {
@@ -70,7 +77,7 @@ impl Arguments {
                     "{:?} is not host:port, such as localhost:3128",
                     self.address
                 );
-                Err(("address", why))
+                Err(ArgumentError::new("address", why))
             }
         }
     }
@@ -90,24 +97,24 @@ impl Arguments {
 
 /// Collects metrics from one Squid proxy.
 #[derive(Debug)]
-pub struct Proxy {
+pub struct SquidSource {
     address: String,
-    squid: Squid,
+    squid: SquidCollector,
 }
 
-impl MetricsSource for Proxy {
+impl MetricsSource for SquidSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "squid";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let client = arguments.client();
         let (url, client) = client.at(&format!("http://{}", arguments.address))?;
         let web = web(&url, &client, TIMEOUT, MAX_RESPONSE_BYTES)?;
         let host = url.host().unwrap_or_default().to_owned();
         Ok(Self {
             address: arguments.address,
-            squid: Squid::new(web, host),
+            squid: SquidCollector::new(web, host),
         })
     }
 
@@ -115,7 +122,7 @@ impl MetricsSource for Proxy {
         self.address.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.squid.collect(page).await;
         Ok(())
     }

@@ -27,9 +27,16 @@ mod receive;
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
-use collectors::statsd::{Mappings, Statsd, Tags};
-use common::watch::{Detector, Watch};
-use engine::{graph::ComponentContext, net::listener::has_port, telemetry::Query};
+use collectors::statsd::{MetricMapper, StatsdAggregator, TagFormats};
+use common::{
+    ArgumentError,
+    watch::{ChangeDetector, PathWatcher},
+};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    net::listener::has_port,
+    telemetry::ScrapeQuery,
+};
 use protos::prometheus::exposition::Exposition;
 
 use super::MetricsSource;
@@ -92,8 +99,6 @@ pub struct Arguments {
     unix_socket_mode: String,
 }
 
-type ArgumentError = (&'static str, String);
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         let places = [
@@ -103,7 +108,10 @@ impl Arguments {
         ];
         for (name, place) in places {
             if !place.is_empty() && !has_port(place) {
-                return Err((name, format!("{place:?} is not host:port, such as :9125")));
+                return Err(ArgumentError::new(
+                    name,
+                    format!("{place:?} is not host:port, such as :9125"),
+                ));
             }
         }
         if [&self.listen_udp, &self.listen_tcp, &self.listen_unixgram]
@@ -111,14 +119,14 @@ impl Arguments {
             .all(String::is_empty)
         {
             let why = "must be set if listen_tcp and listen_unixgram are empty";
-            return Err(("listen_udp", why.to_owned()));
+            return Err(ArgumentError::new("listen_udp", why));
         }
         if self.listen_unixgram.starts_with('@') {
             let why = "must be a file path: abstract sockets are not supported";
-            return Err(("listen_unixgram", why.to_owned()));
+            return Err(ArgumentError::new("listen_unixgram", why));
         }
         if !["lru", "random"].contains(&&*self.cache_type) {
-            return Err(("cache_type", "must be lru or random".to_owned()));
+            return Err(ArgumentError::new("cache_type", "must be lru or random"));
         }
         match self.mode() {
             Some(_) => Ok(()),
@@ -127,7 +135,7 @@ impl Arguments {
                     "{:?} is not an octal mode, such as 755",
                     self.unix_socket_mode
                 );
-                Err(("unix_socket_mode", why))
+                Err(ArgumentError::new("unix_socket_mode", why))
             }
         }
     }
@@ -146,9 +154,9 @@ impl Arguments {
         }
     }
 
-    fn mappings(&self, text: &str) -> Result<Mappings, String> {
+    fn mappings(&self, text: &str) -> Result<MetricMapper, String> {
         let path = &self.mapping_config_path;
-        Mappings::parse(text).map_err(|why| format!("invalid mapping file {path}: {why}"))
+        MetricMapper::parse(text).map_err(|why| format!("invalid mapping file {path}: {why}"))
     }
 }
 
@@ -157,21 +165,21 @@ const MAPPINGS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A StatsD server.
 #[derive(Debug)]
-pub struct Server {
+pub struct StatsdServer {
     arguments: Arguments,
     id: Arc<str>,
     /// Contents of the mapping file at startup.
     mapping_text: String,
-    statsd: Arc<Statsd>,
+    statsd: Arc<StatsdAggregator>,
 }
 
-impl MetricsSource for Server {
+impl MetricsSource for StatsdServer {
     type Arguments = Arguments;
 
     const JOB: &'static str = "statsd";
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
-        let tags = Tags {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
+        let tags = TagFormats {
             dogstatsd: arguments.parse_dogstatsd_tags,
             influxdb: arguments.parse_influxdb_tags,
             librato: arguments.parse_librato_tags,
@@ -183,7 +191,7 @@ impl MetricsSource for Server {
         Ok(Self {
             id: ctx.id().clone(),
             mapping_text,
-            statsd: Arc::new(Statsd::new(tags, mappings, remembered)),
+            statsd: Arc::new(StatsdAggregator::new(tags, mappings, remembered)),
             arguments,
         })
     }
@@ -193,27 +201,32 @@ impl MetricsSource for Server {
         self.id.to_string()
     }
 
-    async fn run(&self, ctx: &ComponentContext) -> Result<(), String> {
+    async fn run(&self, ctx: &ComponentContext) -> Result<(), ComponentError> {
         tokio::select! {
             ended = receive::run(&self.arguments, &self.statsd, ctx) => ended,
             () = self.follow_mappings() => Ok(()),
         }
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         self.statsd.collect(page);
         Ok(())
     }
 }
 
-impl Server {
+impl StatsdServer {
     /// Reloads the mapping file when it changes. An invalid file is logged once and ignored.
     async fn follow_mappings(&self) {
         let path = Path::new(&self.arguments.mapping_config_path);
         if path.as_os_str().is_empty() {
             return std::future::pending().await;
         }
-        let mut watch = Watch::new(&self.id, path, Detector::FileSystem, MAPPINGS_INTERVAL);
+        let mut watch = PathWatcher::new(
+            &self.id,
+            path,
+            ChangeDetector::FileSystem,
+            MAPPINGS_INTERVAL,
+        );
         let mut known = Ok(self.mapping_text.clone());
         loop {
             watch.changed().await;

@@ -3,6 +3,7 @@
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
 pub(super) use common::kubernetes::spec::read;
+use engine::graph::ComponentError;
 use k8s_openapi::{NamespaceResourceScope, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::Resource;
 use serde::Deserialize;
@@ -13,7 +14,7 @@ use super::{
 };
 
 /// A kind of resource that defines scrape jobs.
-pub trait Monitor: Clone + fmt::Debug + Send + Sync + 'static {
+pub trait MonitorKind: Clone + fmt::Debug + Send + Sync + 'static {
     /// The component's arguments.
     type Arguments: syntax::Arguments + Clone + fmt::Debug + PartialEq + Send + Sync + 'static;
 
@@ -44,7 +45,7 @@ pub trait Monitor: Clone + fmt::Debug + Send + Sync + 'static {
 /// whole list.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(bound = "")]
-pub(super) struct Custom<M> {
+pub(super) struct MonitorResource<M> {
     metadata: ObjectMeta,
     #[serde(default)]
     pub(super) spec: serde_json::Value,
@@ -52,7 +53,7 @@ pub(super) struct Custom<M> {
     kind: PhantomData<M>,
 }
 
-impl<M: Monitor> Resource for Custom<M> {
+impl<M: MonitorKind> Resource for MonitorResource<M> {
     type DynamicType = ();
     type Scope = NamespaceResourceScope;
 
@@ -84,12 +85,12 @@ impl<M: Monitor> Resource for Custom<M> {
 /// A container port, by name or number.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
-pub(super) enum Port {
+pub(super) enum PortReference {
     Number(i32),
     Name(String),
 }
 
-impl fmt::Display for Port {
+impl fmt::Display for PortReference {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Number(number) => number.fmt(formatter),
@@ -99,9 +100,9 @@ impl fmt::Display for Port {
 }
 
 /// Treats one invalid job as invalidating all jobs of the resource.
-pub(super) fn whole(jobs: Result<Vec<ScrapeJob>, String>) -> (Vec<ScrapeJob>, Vec<String>) {
+pub(super) fn whole(jobs: Result<Vec<ScrapeJob>, ComponentError>) -> (Vec<ScrapeJob>, Vec<String>) {
     match jobs {
         Ok(jobs) => (jobs, Vec::new()),
-        Err(why) => (Vec::new(), vec![why]),
+        Err(error) => (Vec::new(), vec![error.to_string()]),
     }
 }

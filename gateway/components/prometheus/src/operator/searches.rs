@@ -1,18 +1,17 @@
 //! Converts `kubernetesSDConfigs` to discovery arguments.
 
-use common::{
-    discovery::kubernetes::{self, Role, SelectorArguments},
-    kubernetes::ServerArguments,
-};
+use common::kubernetes::ServerArguments;
+use discovery::kubernetes::{self, DiscoveryRole, SelectorArguments};
+use engine::graph::ComponentError;
 use serde::Deserialize;
 use syntax::{FromValue, Value};
 
 use super::{
-    http::Http,
-    job::{AttachMetadata, JobBuilder, Objects, Source},
-    lists::List,
-    selection::Selection,
-    services::Search,
+    http::HttpClientFields,
+    job::{AttachMetadata, JobBuilder, JobTargets, ObjectSelector},
+    lists::DiscoveryConfig,
+    selection::LabelSelection,
+    services::SdConfig,
 };
 
 /// An entry of `kubernetesSDConfigs`.
@@ -21,17 +20,17 @@ use super::{
 pub(super) struct ClusterSearch {
     api_server: Option<String>,
     attach_metadata: AttachMetadata,
-    namespaces: Namespaces,
+    namespaces: NamespaceDiscovery,
     role: String,
-    selectors: Vec<Selector>,
+    selectors: Vec<RoleSelector>,
     #[serde(flatten)]
-    http: Http,
+    http: HttpClientFields,
 }
 
 /// Namespaces to search. Defaults to all.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Namespaces {
+struct NamespaceDiscovery {
     names: Vec<String>,
     own_namespace: bool,
 }
@@ -39,14 +38,14 @@ struct Namespaces {
 /// Label and field selectors for one kind of object.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Selector {
+struct RoleSelector {
     role: String,
     label: String,
     field: String,
 }
 
-impl Search for ClusterSearch {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
+impl SdConfig for ClusterSearch {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
         let role = role(&self.role)?;
         let has_nodes = self.attach_metadata.node && role.has_nodes();
         if self.attach_metadata.node && !has_nodes {
@@ -61,23 +60,23 @@ impl Search for ClusterSearch {
         let server = self.server(builder)?;
         let selectors = self.selectors.iter().map(|selector| selector.read(role));
         let selectors: Vec<_> = selectors.collect::<Result<_, String>>()?;
-        let Namespaces {
+        let NamespaceDiscovery {
             names,
             own_namespace,
         } = &self.namespaces;
         if server.is_none() && selectors.is_empty() && !own_namespace {
             // The shared watches are sufficient.
-            return Ok(Source::Objects(Objects {
+            return Ok(JobTargets::Objects(ObjectSelector {
                 role,
                 namespaces: names.clone(),
-                selection: Selection::default(),
-                has_nodes: has_nodes || role == Role::Node,
+                selection: LabelSelection::default(),
+                has_nodes: has_nodes || role == DiscoveryRole::Node,
             }));
         }
         let arguments = kubernetes::Arguments {
             role,
             server: server.unwrap_or_else(|| builder.arguments.client.clone()),
-            namespaces: kubernetes::Namespaces {
+            namespaces: kubernetes::NamespacesBlock {
                 own_namespace: *own_namespace,
                 names: names.clone(),
             },
@@ -87,31 +86,34 @@ impl Search for ClusterSearch {
                 namespace: false,
             },
         };
-        let checked = arguments.check();
-        checked.map_err(|(argument, why)| format!("{argument} {why}"))?;
-        Ok(Source::List(Box::new(List::Cluster(arguments))))
+        arguments.check()?;
+        Ok(JobTargets::List(Box::new(DiscoveryConfig::Cluster(
+            arguments,
+        ))))
     }
 }
 
 impl ClusterSearch {
     /// Returns the API server settings if the entry targets another cluster.
-    fn server(&self, builder: &JobBuilder<'_>) -> Result<Option<ServerArguments>, String> {
+    fn server(&self, builder: &JobBuilder<'_>) -> Result<Option<ServerArguments>, ComponentError> {
         let client = self.http.client(&builder.reader, builder.files)?;
         match self.api_server.as_deref().unwrap_or_default() {
-            "" if client != Http::default().client(&builder.reader, builder.files)? => {
-                Err("HTTP client settings need apiServer".to_owned())
+            "" if client
+                != HttpClientFields::default().client(&builder.reader, builder.files)? =>
+            {
+                Err("HTTP client settings need apiServer".into())
             }
             "" => Ok(None),
             _ if self.namespaces.own_namespace => {
-                Err("cannot have both apiServer and namespaces.ownNamespace".to_owned())
+                Err("cannot have both apiServer and namespaces.ownNamespace".into())
             }
-            server => ServerArguments::new(server.to_owned(), client).map(Some),
+            server => Ok(ServerArguments::new(server.to_owned(), client).map(Some)?),
         }
     }
 }
 
-impl Selector {
-    fn read(&self, of: Role) -> Result<SelectorArguments, String> {
+impl RoleSelector {
+    fn read(&self, of: DiscoveryRole) -> Result<SelectorArguments, String> {
         let role = role(&self.role).map_err(|why| format!("selectors: {why}"))?;
         if !of.needs().contains(&role) {
             let (role, of) = (role.as_str(), of.as_str());
@@ -128,7 +130,7 @@ impl Selector {
 }
 
 /// Parses a role, which resources capitalize.
-fn role(text: &str) -> Result<Role, String> {
-    let role = Role::from_value(&Value::from(text.to_lowercase()));
+fn role(text: &str) -> Result<DiscoveryRole, String> {
+    let role = DiscoveryRole::from_value(&Value::from(text.to_lowercase()));
     role.map_err(|why| format!("role {why}"))
 }

@@ -3,16 +3,15 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::{
-    discovery::{aws::Account, consul, dns, ec2, lightsail},
-    kubernetes::references::Key,
-};
+use common::{ArgumentError, kubernetes::references::KeySelector};
+use discovery::{aws::AwsAccount, consul, dns, ec2, lightsail};
+use engine::graph::ComponentError;
 use serde::Deserialize;
 
 use super::{
-    http::Http,
-    job::{JobBuilder, Source, time},
-    lists::List,
+    http::HttpClientFields,
+    job::{JobBuilder, JobTargets, time},
+    lists::DiscoveryConfig,
 };
 
 /// Default refresh intervals.
@@ -21,12 +20,12 @@ const DNS_INTERVAL: Duration = Duration::from_secs(30);
 const AWS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// An entry of a service discovery field.
-pub(super) trait Search {
+pub(super) trait SdConfig {
     /// Converts the entry to a target source.
     ///
     /// # Errors
     /// Fails if the entry is invalid.
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String>;
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError>;
 }
 
 /// Parses `refreshInterval`.
@@ -35,15 +34,18 @@ pub(super) fn interval(text: &Option<String>, default: Duration) -> Result<Durat
     text.map_or(Ok(default), |text| time("refreshInterval", text))
 }
 
-fn checked(list: List, found: Result<(), (&'static str, String)>) -> Result<Source, String> {
-    found.map_err(|(argument, why)| format!("{argument} {why}"))?;
-    Ok(Source::List(Box::new(list)))
+fn checked(
+    list: DiscoveryConfig,
+    found: Result<(), ArgumentError>,
+) -> Result<JobTargets, ArgumentError> {
+    found?;
+    Ok(JobTargets::List(Box::new(list)))
 }
 
 /// An entry of `consulSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Consul {
+pub(super) struct ConsulSdConfig {
     allow_stale: Option<bool>,
     datacenter: String,
     filter: Option<String>,
@@ -57,13 +59,13 @@ pub(super) struct Consul {
     services: Vec<String>,
     tag_separator: Option<String>,
     tags: Vec<String>,
-    token_ref: Option<Key>,
+    token_ref: Option<KeySelector>,
     #[serde(flatten)]
-    http: Http,
+    http: HttpClientFields,
 }
 
-impl Search for Consul {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
+impl SdConfig for ConsulSdConfig {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
         for (name, field, instead) in [
             (
                 "filter",
@@ -77,7 +79,7 @@ impl Search for Consul {
             ),
         ] {
             if field.is_some() {
-                return Err(format!("{name} is not supported: {instead}"));
+                return Err(format!("{name} is not supported: {instead}").into());
             }
         }
         let token = self.token_ref.as_ref();
@@ -100,14 +102,14 @@ impl Search for Consul {
             client: self.http.client(&builder.reader, builder.files)?,
         };
         let found = arguments.check();
-        checked(List::Consul(arguments), found)
+        Ok(checked(DiscoveryConfig::Consul(arguments), found)?)
     }
 }
 
 /// An entry of `dnsSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Names {
+pub(super) struct DnsSdConfig {
     names: Vec<String>,
     port: u16,
     refresh_interval: Option<String>,
@@ -115,8 +117,8 @@ pub(super) struct Names {
     kind: Option<String>,
 }
 
-impl Search for Names {
-    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, String> {
+impl SdConfig for DnsSdConfig {
+    fn source(&self, _: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
         let arguments = dns::Arguments {
             names: self.names.clone(),
             port: self.port,
@@ -124,7 +126,7 @@ impl Search for Names {
             kind: self.kind.clone().unwrap_or_else(|| "SRV".to_owned()),
         };
         let found = arguments.check();
-        checked(List::Names(arguments), found)
+        Ok(checked(DiscoveryConfig::Names(arguments), found)?)
     }
 }
 
@@ -132,27 +134,27 @@ impl Search for Names {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct AwsFields {
-    access_key: Option<Key>,
+    access_key: Option<KeySelector>,
     endpoint: String,
     port: Option<u16>,
     refresh_interval: Option<String>,
     region: String,
     #[serde(rename = "roleARN")]
     role_arn: String,
-    secret_key: Option<Key>,
+    secret_key: Option<KeySelector>,
     #[serde(flatten)]
-    http: Http,
+    http: HttpClientFields,
 }
 
 impl AwsFields {
-    fn account(&self, builder: &JobBuilder<'_>) -> Result<Account, String> {
-        let read = |key: &Option<Key>| {
+    fn account(&self, builder: &JobBuilder<'_>) -> Result<AwsAccount, ComponentError> {
+        let read = |key: &Option<KeySelector>| {
             key.as_ref()
                 .map(|key| builder.reader.secret(key))
                 .transpose()
         };
         let name = read(&self.access_key)?;
-        let account = Account {
+        let account = AwsAccount {
             access_key: name.map_or_else(String::new, |name| name.expose().to_owned()),
             endpoint: self.endpoint.clone(),
             port: self.port.unwrap_or(80),
@@ -163,8 +165,7 @@ impl AwsFields {
             secret_key: read(&self.secret_key)?,
             client: self.http.client(&builder.reader, builder.files)?,
         };
-        let checked = account.check();
-        checked.map_err(|(argument, why)| format!("{argument} {why}"))?;
+        account.check()?;
         Ok(account)
     }
 }
@@ -172,22 +173,22 @@ impl AwsFields {
 /// An entry of `ec2SDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Ec2 {
-    filters: Vec<Filter>,
+pub(super) struct Ec2SdConfig {
+    filters: Vec<Ec2Filter>,
     #[serde(flatten)]
     machines: AwsFields,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Filter {
+struct Ec2Filter {
     name: String,
     values: Vec<String>,
 }
 
-impl Search for Ec2 {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
-        let filters = self.filters.iter().map(|filter| ec2::Filter {
+impl SdConfig for Ec2SdConfig {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
+        let filters = self.filters.iter().map(|filter| ec2::Ec2Filter {
             name: filter.name.clone(),
             values: filter.values.clone(),
         });
@@ -195,22 +196,24 @@ impl Search for Ec2 {
             account: self.machines.account(builder)?,
             filter: filters.collect(),
         };
-        Ok(Source::List(Box::new(List::Ec2(arguments))))
+        Ok(JobTargets::List(Box::new(DiscoveryConfig::Ec2(arguments))))
     }
 }
 
 /// An entry of `lightSailSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Lightsail {
+pub(super) struct LightsailSdConfig {
     #[serde(flatten)]
     machines: AwsFields,
 }
 
-impl Search for Lightsail {
-    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
+impl SdConfig for LightsailSdConfig {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
         let account = self.machines.account(builder)?;
         let arguments = lightsail::Arguments { account };
-        Ok(Source::List(Box::new(List::Lightsail(arguments))))
+        Ok(JobTargets::List(Box::new(DiscoveryConfig::Lightsail(
+            arguments,
+        ))))
     }
 }

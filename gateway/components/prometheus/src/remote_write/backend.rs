@@ -8,7 +8,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use common::blocks::{
-    http_client::HttpClient,
+    http_client::{HttpClient, RequestError},
     push_endpoint::{no_answer, retry_attempt},
 };
 use engine::{
@@ -17,8 +17,9 @@ use engine::{
         Destination, Request, SendFuture, Verdict,
         classify::remote_write::{Answer, Judgement},
     },
-    net::{client::Body, tenant::TENANT_HEADER},
-    relabel::Rules,
+    graph::ComponentError,
+    net::{client::PooledBody, tenant::TENANT_HEADER},
+    relabel::RelabelRules,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request as HttpRequest, Uri, header};
 use http_body_util::BodyExt;
@@ -26,9 +27,9 @@ use protos::prometheus::{Parts, SeriesWriter, Translator, Version, Written, meta
 use tokio::time::{Instant, timeout};
 
 use super::{
-    arguments::Endpoint,
+    arguments::EndpointBlock,
     backlog_rules::{BacklogRules, RELABELLED, relabel},
-    identity::Identity,
+    identity::CloudIdentity,
     metrics::{CUSTOM_BUCKETS, EndpointMetrics, raise},
     outgoing::earliest,
 };
@@ -43,7 +44,7 @@ const FALLBACK: Duration = Duration::from_secs(3600);
 const VERSION: HeaderName = HeaderName::from_static("x-prometheus-remote-write-version");
 
 /// A remote write endpoint.
-pub(super) struct Backend {
+pub(super) struct RemoteWriteBackend {
     client: HttpClient,
     url: Uri,
     /// Why the URL is invalid, if it is.
@@ -58,7 +59,7 @@ pub(super) struct Backend {
     fallback: Mutex<Option<Instant>>,
     retries_429: bool,
     age_max: Option<Duration>,
-    identity: Option<Identity>,
+    identity: Option<CloudIdentity>,
     rules: BacklogRules,
     meters: EndpointMetrics,
 }
@@ -78,22 +79,21 @@ struct EncodedRequest {
     relabelled: u64,
 }
 
-impl Backend {
+impl RemoteWriteBackend {
     /// Creates the client without connecting.
     ///
     /// # Errors
     /// Returns a message that names the invalid argument or file.
     pub(super) fn new(
-        endpoint: &Endpoint,
+        endpoint: &EndpointBlock,
         rules: BacklogRules,
         meters: EndpointMetrics,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         let mut client = endpoint.client();
         // Alloy's default for this component, because HTTP/2 would put all requests on one
         // connection.
         client.enable_http2.get_or_insert(false);
-        let said = |(argument, why)| format!("{argument} {why}");
-        let headers = endpoint.header_map().map_err(said)?;
+        let headers = endpoint.header_map()?;
         let names_tenant = headers.contains_key(TENANT_HEADER)
             || client
                 .http_headers
@@ -112,7 +112,7 @@ impl Backend {
             fallback: Mutex::default(),
             retries_429: endpoint.queue_config.retry_on_http_429,
             age_max: Some(age).filter(|age| !age.is_zero()),
-            identity: Identity::of(endpoint)?,
+            identity: CloudIdentity::of(endpoint)?,
             rules,
             meters,
         })
@@ -182,7 +182,7 @@ impl Backend {
         self.meters.shards.dec();
         let judgement = match answered {
             Ok(Ok(answer)) => answer.judge(),
-            Ok(Err(message)) => Judgement::Known(no_answer(&self.client, message).await),
+            Ok(Err(error)) => Judgement::Known(no_answer(&self.client, error).await),
             Err(_) => Judgement::Known(Verdict::no_answer(format!(
                 "{} did not respond within {:?}",
                 self.url, self.limit
@@ -197,7 +197,7 @@ impl Backend {
         made: &EncodedRequest,
         private: &HeaderMap,
         attempt: u32,
-    ) -> Result<Answer, String> {
+    ) -> Result<Answer, RequestError> {
         let (content_type, version) = match made.version {
             Version::V1 => ("application/x-protobuf", "0.1.0"),
             Version::V2 => (
@@ -290,7 +290,7 @@ impl Backend {
     }
 }
 
-impl Destination for Backend {
+impl Destination for RemoteWriteBackend {
     fn send(&self, request: Request) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }
@@ -309,7 +309,7 @@ fn make(
     version: Version,
     frame: &Frame,
     since: Option<i64>,
-    rules: Option<&Rules>,
+    rules: Option<&RelabelRules>,
 ) -> Result<EncodedRequest, CodecError> {
     let mut plain = frame.codec.decompress(&frame.bytes, frame.plain_length)?;
     let mut is_as_kept = frame.codec == Codec::Snappy && version == Version::V1;
@@ -378,7 +378,7 @@ fn only(plain: &[u8], parts: Parts) -> (Bytes, Written) {
 }
 
 /// Reads a response body up to the limit. A truncated body is still useful.
-async fn read(mut body: Body) -> Bytes {
+async fn read(mut body: PooledBody) -> Bytes {
     let mut bytes = BytesMut::new();
     while bytes.len() < ANSWER_BYTES_MAX
         && let Some(Ok(frame)) = body.frame().await

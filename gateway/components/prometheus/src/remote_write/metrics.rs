@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, atomic::AtomicU64},
 };
 
-use common::meters::{self, Labels as ComponentLabels};
+use common::meters::{self, ComponentLabels};
 use engine::{graph::ComponentContext, telemetry::Metrics};
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -26,7 +26,7 @@ type Number = Gauge<f64, AtomicU64>;
 
 /// The labels of an endpoint's metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(super) struct Labels {
+pub(super) struct EndpointLabels {
     component_id: String,
     remote_name: String,
     url: String,
@@ -51,9 +51,14 @@ pub(super) struct KindCounters {
 }
 
 impl KindCounters {
-    fn new(names: [&'static str; 4], outcome: &str, metrics: &Metrics, labels: &Labels) -> Self {
+    fn new(
+        names: [&'static str; 4],
+        outcome: &str,
+        metrics: &Metrics,
+        labels: &EndpointLabels,
+    ) -> Self {
         let counter = |at: usize, kind: &str| {
-            let family: Family<Labels, Counter> =
+            let family: Family<EndpointLabels, Counter> =
                 metrics.family(names[at], &format!("{kind} {outcome}"));
             family.get_or_create(labels).clone()
         };
@@ -80,7 +85,7 @@ pub(super) const CUSTOM_BUCKETS: &str = "nhcb_in_rw1_not_supported";
 /// The metrics of one endpoint.
 #[derive(Clone, Debug)]
 pub(super) struct EndpointMetrics {
-    labels: Labels,
+    labels: EndpointLabels,
     dropped: Family<DroppedLabels, Counter>,
     by_rules: Counter,
     pub(super) too_old: Counter,
@@ -105,7 +110,7 @@ pub(super) struct EndpointMetrics {
 
 /// The configured queue sizes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sizes {
+pub(super) struct QueueSizes {
     pub(super) shards_max: u64,
     pub(super) shards_min: u64,
     pub(super) capacity: u64,
@@ -113,26 +118,26 @@ pub(super) struct Sizes {
 }
 
 impl EndpointMetrics {
-    pub(super) fn new(ctx: &ComponentContext, name: &str, url: &str, sizes: Sizes) -> Self {
+    pub(super) fn new(ctx: &ComponentContext, name: &str, url: &str, sizes: QueueSizes) -> Self {
         let metrics = ctx.services().metrics();
-        let labels = Labels {
+        let labels = EndpointLabels {
             component_id: ctx.id().to_string(),
             remote_name: name.to_owned(),
             url: url.to_owned(),
         };
         let gauge = |name, help| -> Gauge {
-            let family: Family<Labels, Gauge> = metrics.family(name, help);
+            let family: Family<EndpointLabels, Gauge> = metrics.family(name, help);
             family.get_or_create(&labels).clone()
         };
         let number = |name, help| -> Number {
-            let family: Family<Labels, Number> = metrics.family(name, help);
+            let family: Family<EndpointLabels, Number> = metrics.family(name, help);
             family.get_or_create(&labels).clone()
         };
         let counter = |name, help| -> Counter {
-            let family: Family<Labels, Counter> = metrics.family(name, help);
+            let family: Family<EndpointLabels, Counter> = metrics.family(name, help);
             family.get_or_create(&labels).clone()
         };
-        let seconds = metrics.histograms::<Labels>(
+        let seconds = metrics.histograms::<EndpointLabels>(
             "prometheus_remote_storage_sent_batch_duration_seconds",
             "Duration of remote write requests",
             || Histogram::new(SECONDS),
@@ -202,7 +207,7 @@ impl EndpointMetrics {
         meters
     }
 
-    fn set(&self, sizes: Sizes) {
+    fn set(&self, sizes: QueueSizes) {
         let number = |value| i64::try_from(value).unwrap_or(i64::MAX);
         self.shards_max.set(number(sizes.shards_max));
         self.shards_min.set(number(sizes.shards_min));
@@ -211,7 +216,7 @@ impl EndpointMetrics {
     }
 
     /// Updates the metrics from the counters of the endpoint's queues.
-    pub(super) fn look<'a>(&self, queues: impl Iterator<Item = &'a wal::QueueStats>) {
+    pub(super) fn observe<'a>(&self, queues: impl Iterator<Item = &'a wal::QueueStats>) {
         let (mut pending, mut failed) = (0, 0);
         let mut given_up: BTreeMap<&str, u64> = BTreeMap::new();
         for queue in queues {
@@ -252,7 +257,7 @@ impl EndpointMetrics {
     }
 }
 
-impl Labels {
+impl EndpointLabels {
     fn dropped(&self, reason: &str) -> DroppedLabels {
         DroppedLabels {
             component_id: self.component_id.clone(),
@@ -335,7 +340,7 @@ impl InputMetrics {
 
     /// Marks the series of a request as active, and returns its newest timestamp in Unix
     /// milliseconds.
-    pub(super) fn look(&self, body: &[u8]) -> Option<i64> {
+    pub(super) fn observe(&self, body: &[u8]) -> Option<i64> {
         let mut latest = None;
         for series in series(body) {
             self.active.note(xxh64(series.labels().encoded(), 0));

@@ -5,7 +5,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use engine::relabel::{Rules, Scratch};
+use engine::relabel::{RelabelRules, RelabelScratch};
 use protos::prometheus::{
     LabelSet, MetricKind, NAME, STALE_HISTOGRAM, STALE_NAN, SeriesWriter, Written,
     exposition::{Entry, Exemplar, Sample, Series},
@@ -15,12 +15,12 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{
     super::AHEAD_MILLISECONDS,
-    cache::{Cache, NEVER},
-    classic::Classic,
-    families::{Interner, Known},
-    limits::{Exceeded, Limits, ScrapeError},
+    cache::{NEVER, SeriesCache},
+    classic::ClassicHistograms,
+    families::{MetadataInterner, TargetMetadata},
+    limits::{ExceededLimit, ScrapeError, ScrapeLimits},
     staleness_handoff::ActiveSeries,
-    starts::{StartTimestamps, Waiting},
+    starts::{PendingSample, StartTimestamps},
 };
 
 /// Maximum number of samples buffered until their `_created` line arrives. A histogram needs one
@@ -32,14 +32,14 @@ const GROWTH: usize = 8;
 
 /// Settings for processing the series of a target.
 #[derive(Clone, Debug)]
-pub(super) struct Settings {
+pub(super) struct CollectorSettings {
     /// Target labels added to each series.
     pub(super) target: Arc<[(String, String)]>,
     /// All labels of the target, including those that start with `__`, sorted.
     pub(super) discovered: Arc<[(String, String)]>,
     pub(super) honor_labels: bool,
     /// Relabel rules for scraped series. They do not apply to the report series.
-    pub(super) rules: Rules,
+    pub(super) rules: RelabelRules,
     /// Whether to forward metric metadata.
     pub(super) honor_metadata: bool,
     /// Whether to add type and unit labels.
@@ -54,15 +54,15 @@ pub(super) struct Settings {
     pub(super) honor_timestamps: bool,
     /// Whether series with explicit timestamps get staleness markers.
     pub(super) track_timestamps: bool,
-    pub(super) limits: Limits,
-    pub(super) families: Arc<Interner>,
+    pub(super) limits: ScrapeLimits,
+    pub(super) families: Arc<MetadataInterner>,
 }
 
 /// Processes the successive scrapes of one target.
 #[derive(Debug)]
-pub(crate) struct Collector {
-    settings: Settings,
-    cache: Cache,
+pub(crate) struct ScrapeCollector {
+    settings: CollectorSettings,
+    cache: SeriesCache,
     writer: SeriesWriter,
     /// Output size of the previous scrape, used to size the next buffer.
     written_bytes: usize,
@@ -72,18 +72,18 @@ pub(crate) struct Collector {
     good: u32,
     /// Time of the current scrape, in Unix milliseconds.
     time: i64,
-    counts: Counts,
+    counts: ScrapeCounts,
     set: LabelSet,
     scratch: Vec<u8>,
-    relabelling: Scratch,
+    relabelling: RelabelScratch,
     /// Timestamp and hash of each series' last exemplar. Targets repeat exemplars in every scrape.
     exemplars: HashMap<u32, (i64, u64)>,
     /// Encoded labels of the report series, by metric name.
     reports: HashMap<&'static str, Vec<u8>>,
-    known: Known,
+    known: TargetMetadata,
     /// Target labels and metadata attached to batches. Rebuilt when either changes.
     origin: Option<Arc<Origin>>,
-    classic: Classic,
+    classic: ClassicHistograms,
     /// Cache index of the most recent native histogram.
     native: Option<u32>,
     starts: StartTimestamps,
@@ -94,7 +94,7 @@ pub(crate) struct Collector {
 
 /// Statistics of one scrape.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(super) struct ScrapeCounts {
     /// Bytes of the response that were read.
     pub(super) bytes: u64,
     /// Samples that the target exposed.
@@ -113,7 +113,7 @@ pub(super) struct Counts {
 
 /// Values for the report series.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Report {
+pub(super) struct ScrapeReport {
     pub(super) is_up: bool,
     pub(super) seconds: f64,
     /// Set if `extra_metrics` is enabled.
@@ -129,25 +129,25 @@ pub(super) struct ExtraMetrics {
     pub(super) body_bytes: f64,
 }
 
-impl Collector {
-    pub(super) fn new(settings: Settings) -> Self {
+impl ScrapeCollector {
+    pub(super) fn new(settings: CollectorSettings) -> Self {
         Self {
             settings,
-            cache: Cache::default(),
+            cache: SeriesCache::default(),
             writer: SeriesWriter::new(),
             written_bytes: 0,
             scrape: 0,
             good: 0,
             time: 0,
-            counts: Counts::default(),
+            counts: ScrapeCounts::default(),
             set: LabelSet::new(),
             scratch: Vec::new(),
-            relabelling: Scratch::default(),
+            relabelling: RelabelScratch::default(),
             exemplars: HashMap::new(),
             reports: HashMap::new(),
-            known: Known::default(),
+            known: TargetMetadata::default(),
             origin: None,
-            classic: Classic::default(),
+            classic: ClassicHistograms::default(),
             native: None,
             starts: StartTimestamps::default(),
             inherited: Vec::new(),
@@ -169,8 +169,8 @@ impl Collector {
     }
 
     /// Whether `settings` produce the same series labels as the current ones.
-    pub(super) fn writes_as(&self, settings: &Settings) -> bool {
-        let key = |settings: &Settings| {
+    pub(super) fn writes_as(&self, settings: &CollectorSettings) -> bool {
+        let key = |settings: &CollectorSettings| {
             (
                 settings.honor_labels,
                 settings.type_labels,
@@ -183,7 +183,7 @@ impl Collector {
     }
 
     /// Continues with new settings.
-    pub(super) fn resume(mut self, settings: Settings) -> Self {
+    pub(super) fn resume(mut self, settings: CollectorSettings) -> Self {
         if !settings.limits.bound_labels_as(&self.settings.limits) {
             // Cached labels must be validated again, but their series still need staleness markers.
             let mut collector = Self::new(settings);
@@ -210,7 +210,7 @@ impl Collector {
     pub(super) fn begin(&mut self, time: i64) {
         self.scrape += 1;
         self.time = time;
-        self.counts = Counts::default();
+        self.counts = ScrapeCounts::default();
         self.cache.rewind();
         self.known.rewind();
         self.classic.end();
@@ -236,12 +236,12 @@ impl Collector {
     ///
     /// # Errors
     /// Fails if a limit is exceeded or a series has duplicate label names.
-    pub(super) fn take(&mut self, entry: &Entry<'_>) -> Result<(), ScrapeError> {
+    pub(super) fn add_entry(&mut self, entry: &Entry<'_>) -> Result<(), ScrapeError> {
         match entry {
             Entry::Sample(sample) => self.sample(sample),
             Entry::Histogram(histogram) => self.histogram(histogram),
             Entry::Help { .. } | Entry::Kind { .. } | Entry::Unit { .. } => {
-                if self.known.take(entry) {
+                if self.known.add_entry(entry) {
                     self.origin = None;
                 }
                 self.end_classic()?;
@@ -277,7 +277,7 @@ impl Collector {
             if is_alone || self.starts.waiting.len() >= WAITING_MAX {
                 self.release(None);
             }
-            self.starts.waiting.push(Waiting {
+            self.starts.waiting.push(PendingSample {
                 place,
                 value: sample.value,
                 time,
@@ -292,7 +292,7 @@ impl Collector {
     /// Writes the buffered samples with the start timestamp `start`, in Unix milliseconds.
     fn release(&mut self, start: Option<i64>) {
         for waiting in std::mem::take(&mut self.starts.waiting) {
-            let Waiting {
+            let PendingSample {
                 place,
                 value,
                 time,
@@ -308,7 +308,7 @@ impl Collector {
         value: f64,
         time: i64,
         start: Option<i64>,
-        exemplar: Option<&Encoded>,
+        exemplar: Option<&EncodedExemplar>,
     ) {
         let zero = self.zero(place, start, time);
         let entry = *self.cache.entry(place);
@@ -371,7 +371,7 @@ impl Collector {
         }
         entry.seen = self.scrape;
         entry.stamped = timestamp.is_some() && !self.settings.track_timestamps;
-        let Counts {
+        let ScrapeCounts {
             relabelled,
             duplicate,
             ahead,
@@ -380,7 +380,7 @@ impl Collector {
         let limit = self.settings.limits.samples;
         if limit > 0 && relabelled - duplicate - ahead > limit {
             return Err(ScrapeError::over(
-                Exceeded::Samples,
+                ExceededLimit::Samples,
                 format!("sample limit exceeded: sample_limit = {limit}"),
             ));
         }
@@ -424,14 +424,14 @@ impl Collector {
         encoded.map_err(|duplicate| ScrapeError::from(duplicate.to_string()))
     }
 
-    fn encode(&mut self, exemplar: Exemplar<'_>, time: i64) -> Option<Encoded> {
+    fn encode(&mut self, exemplar: Exemplar<'_>, time: i64) -> Option<EncodedExemplar> {
         exemplar.labels(&mut self.set).ok()?;
         let mut labels = Vec::new();
         self.set.encode(&mut labels).ok()?;
         let is_late = exemplar
             .timestamp
             .is_some_and(|at| at > time + AHEAD_MILLISECONDS);
-        (!is_late).then_some(Encoded {
+        (!is_late).then_some(EncodedExemplar {
             labels,
             value: exemplar.value,
             time: exemplar.timestamp,
@@ -440,7 +440,7 @@ impl Collector {
 
     /// Whether an exemplar is newer than the series' last one or, if it has no timestamp, differs
     /// from it.
-    fn is_new(&mut self, place: u32, exemplar: &Encoded) -> bool {
+    fn is_new(&mut self, place: u32, exemplar: &EncodedExemplar) -> bool {
         let hash = xxh64(&exemplar.labels, exemplar.value.to_bits());
         let last = self.exemplars.get(&place).copied();
         let is_old = matches!((last, exemplar.time), (Some((last, _)), Some(time)) if time < last);
@@ -462,7 +462,7 @@ impl Collector {
     ///
     /// # Errors
     /// Fails if the final entries exceed a limit, which fails the scrape.
-    pub(super) fn succeed(&mut self) -> Result<Counts, ScrapeError> {
+    pub(super) fn succeed(&mut self) -> Result<ScrapeCounts, ScrapeError> {
         self.end_classic()?;
         self.release(None);
         let scrape = self.scrape;
@@ -488,7 +488,7 @@ impl Collector {
     }
 
     /// Finishes a failed scrape: discards its samples and marks all series stale.
-    pub(super) fn fail(&mut self) -> Counts {
+    pub(super) fn fail(&mut self) -> ScrapeCounts {
         self.writer.take();
         self.end(|_| true);
         self.counts
@@ -529,7 +529,7 @@ impl Collector {
     }
 
     /// Writes the report series, such as `up`.
-    pub(super) fn report(&mut self, report: &Report, counts: &Counts) {
+    pub(super) fn report(&mut self, report: &ScrapeReport, counts: &ScrapeCounts) {
         let mut series = vec![
             ("up", f64::from(u8::from(report.is_up))),
             ("scrape_duration_seconds", report.seconds),
@@ -606,7 +606,7 @@ fn write_end(writer: &mut SeriesWriter, labels: &[u8], is_histogram: bool, time:
 
 /// An exemplar with encoded labels.
 #[derive(Clone, Debug)]
-pub(super) struct Encoded {
+pub(super) struct EncodedExemplar {
     labels: Vec<u8>,
     value: f64,
     time: Option<i64>,

@@ -5,8 +5,8 @@ use engine::graph::ComponentContext;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
 use super::{
-    collect::Counts,
-    limits::{Exceeded, ScrapeError},
+    collect::ScrapeCounts,
+    limits::{ExceededLimit, ScrapeError},
 };
 
 /// Metrics of one scrape component.
@@ -91,16 +91,16 @@ impl ScrapeMetrics {
     }
 
     /// Records the outcome of a scrape.
-    pub(super) fn count(&self, counts: &Counts, failure: Option<&ScrapeError>) {
+    pub(super) fn count(&self, counts: &ScrapeCounts, failure: Option<&ScrapeError>) {
         self.duplicate.inc_by(counts.duplicate);
         self.ahead.inc_by(counts.ahead);
         self.old_exemplars.inc_by(counts.old_exemplars);
         let exceeded = failure.and_then(|failure| failure.exceeded);
         let counter = exceeded.map(|exceeded| match exceeded {
-            Exceeded::Body => &self.body_limit,
-            Exceeded::Samples => &self.sample_limit,
-            Exceeded::Labels => &self.label_limits,
-            Exceeded::Buckets => &self.bucket_limit,
+            ExceededLimit::Body => &self.body_limit,
+            ExceededLimit::Samples => &self.sample_limit,
+            ExceededLimit::Labels => &self.label_limits,
+            ExceededLimit::Buckets => &self.bucket_limit,
         });
         if let Some(counter) = counter {
             counter.inc();

@@ -30,7 +30,7 @@ pub(super) struct ActiveSeries {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Wire {
+struct HandoffMessage {
     #[prost(message, repeated, tag = "1")]
     series: Vec<ActiveSeries>,
 }
@@ -46,13 +46,13 @@ pub(super) async fn pack(
     if series.is_empty() || bytes > BYTES_MAX {
         return None;
     }
-    let pack = move || Codec::Zstd.compress(&Wire { series }.encode_to_vec());
+    let pack = move || Codec::Zstd.compress(&HandoffMessage { series }.encode_to_vec());
     let packed = offload(bytes, pack).await.ok()?;
     Some(parcel(component, Signal::Metrics, target, &packed))
 }
 
 /// Takes the series that were handed off for a target.
-pub(super) async fn take(letters: &Handoffs, target: u64) -> Vec<ActiveSeries> {
+pub(super) async fn receive(letters: &Handoffs, target: u64) -> Vec<ActiveSeries> {
     let Some(letter) = letters.take(target) else {
         return Vec::new();
     };
@@ -60,7 +60,7 @@ pub(super) async fn take(letters: &Handoffs, target: u64) -> Vec<ActiveSeries> {
     let read = offload(packed.len(), move || {
         // Twice the label limit allows for the encoding overhead.
         let plain = Codec::Zstd.decompress(&packed, 2 * BYTES_MAX as u64).ok()?;
-        Some(Wire::decode(plain).ok()?.series)
+        Some(HandoffMessage::decode(plain).ok()?.series)
     });
     // A corrupt handoff is treated as lost.
     read.await.ok().flatten().unwrap_or_default()
@@ -86,14 +86,14 @@ mod tests {
     #[tokio::test]
     async fn handoff_round_trips() {
         let letters = Arc::new(Handoffs::default());
-        let letterbox = HandoffInbox(letters.clone());
+        let handoff_inbox = HandoffInbox(letters.clone());
         let left = series(1000, 50);
         let parcel = pack("prometheus.scrape.a", 7, left.clone()).await;
         let parcel = parcel.unwrap();
         assert_eq!(parcel.component, "prometheus.scrape.a");
-        letterbox.take(parcel, None).await.unwrap();
-        assert_eq!(take(&letters, 7).await, left);
-        assert_eq!(take(&letters, 7).await, []);
+        handoff_inbox.take(parcel, None).await.unwrap();
+        assert_eq!(receive(&letters, 7).await, left);
+        assert_eq!(receive(&letters, 7).await, []);
     }
 
     #[tokio::test]
@@ -106,6 +106,6 @@ mod tests {
             .take(nonsense, None)
             .await
             .unwrap();
-        assert_eq!(take(&letters, 1).await, []);
+        assert_eq!(receive(&letters, 1).await, []);
     }
 }

@@ -9,19 +9,20 @@ use hickory_resolver::{TokioResolver, net::runtime::TokioRuntimeProvider};
 use tokio::time::Instant;
 
 use super::{
-    report::{Gauge, Report, Step},
-    settings::Protocol,
+    report::{ProbeGauge, ProbeReport, ProbeStep},
+    settings::IpProtocol,
 };
+use crate::BoxError;
 
-const LOOKUP_TIME: Gauge = Gauge::new(
+const LOOKUP_TIME: ProbeGauge = ProbeGauge::new(
     "probe_dns_lookup_time_seconds",
     "Time spent resolving the target, in seconds.",
 );
-const IP_PROTOCOL: Gauge = Gauge::new(
+const IP_PROTOCOL: ProbeGauge = ProbeGauge::new(
     "probe_ip_protocol",
     "IP version of the probed address: 4 or 6.",
 );
-const IP_HASH: Gauge = Gauge::new(
+const IP_HASH: ProbeGauge = ProbeGauge::new(
     "probe_ip_addr_hash",
     "Hash of the probed IP address, which changes when the address does.",
 );
@@ -29,36 +30,48 @@ const IP_HASH: Gauge = Gauge::new(
 /// Checked before DNS.
 const HOSTS: &str = "/etc/hosts";
 
+/// A host name cannot be resolved.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LookupError {
+    #[error("failed to resolve {host:?}: {source}")]
+    Failed { host: String, source: BoxError },
+    #[error("{host} has no {family} address, and ip_protocol_fallback is false")]
+    NoAddress { host: String, family: &'static str },
+}
+
 /// Returns the address to probe, with port 0, and the duration of the lookup.
 ///
 /// # Errors
 /// Fails if the host has no address of an allowed IP version.
 pub(super) async fn find(
     host: &str,
-    protocol: &Protocol,
-    report: &mut Report,
-) -> Result<(SocketAddr, Duration), String> {
+    protocol: &IpProtocol,
+    report: &mut ProbeReport,
+) -> Result<(SocketAddr, Duration), LookupError> {
     for gauge in [&LOOKUP_TIME, &IP_PROTOCOL, &IP_HASH] {
         report.set(gauge, 0.0);
     }
-    report.begin(Step::Lookup);
+    report.begin(ProbeStep::Lookup);
     let begun = Instant::now();
     let found = lookup(host).await;
     let took = begun.elapsed();
     report.set(&LOOKUP_TIME, took.as_secs_f64());
     let address = choose(&found?, protocol).ok_or_else(|| {
         let wanted = if protocol.prefers_ip4 { "IPv4" } else { "IPv6" };
-        format!("{host} has no {wanted} address, and ip_protocol_fallback is false")
+        LookupError::NoAddress {
+            host: host.to_owned(),
+            family: wanted,
+        }
     })?;
     report.set(&IP_PROTOCOL, if address.is_ipv4() { 4.0 } else { 6.0 });
     report.set(&IP_HASH, hash(address.ip()));
-    report.begin(Step::Connect);
+    report.begin(ProbeStep::Connect);
     Ok((address, took))
 }
 
 /// Resolves all addresses of a host. `getaddrinfo` is avoided because it cannot be cancelled, and
 /// blocks a thread while name servers are down.
-pub(super) async fn lookup(host: &str) -> Result<Vec<SocketAddr>, String> {
+pub(super) async fn lookup(host: &str) -> Result<Vec<SocketAddr>, LookupError> {
     if let Some(address) = literal(host) {
         return Ok(vec![address]);
     }
@@ -67,14 +80,17 @@ pub(super) async fn lookup(host: &str) -> Result<Vec<SocketAddr>, String> {
     if !known.is_empty() {
         return Ok(known);
     }
-    let failed = |why: String| format!("failed to resolve {host:?}: {why}");
+    let failed = |source: BoxError| LookupError::Failed {
+        host: host.to_owned(),
+        source,
+    };
     let mut builder = TokioResolver::builder(TokioRuntimeProvider::default())
-        .map_err(|error| failed(error.to_string()))?;
+        .map_err(|error| failed(error.into()))?;
     builder.options_mut().cache_size = 0;
     builder.options_mut().ip_strategy = hickory_resolver::config::LookupIpStrategy::Ipv4AndIpv6;
-    let resolver = builder.build().map_err(|error| failed(error.to_string()))?;
+    let resolver = builder.build().map_err(|error| failed(error.into()))?;
     let found = resolver.lookup_ip(host).await;
-    let found = found.map_err(|error| failed(error.to_string()))?;
+    let found = found.map_err(|error| failed(error.into()))?;
     Ok(found.iter().map(|ip| SocketAddr::new(ip, 0)).collect())
 }
 
@@ -104,7 +120,7 @@ fn literal(host: &str) -> Option<SocketAddr> {
     Some(SocketAddrV6::new(ip.parse().ok()?, 0, 0, scope).into())
 }
 
-fn choose(found: &[SocketAddr], protocol: &Protocol) -> Option<SocketAddr> {
+fn choose(found: &[SocketAddr], protocol: &IpProtocol) -> Option<SocketAddr> {
     let wanted = |address: &&SocketAddr| address.is_ipv4() == protocol.prefers_ip4;
     let others = found.iter().filter(|_| protocol.falls_back);
     found
@@ -140,7 +156,7 @@ mod tests {
             ("ip4", true, &[], None),
         ];
         for (preferred, falls_back, found, expected) in table {
-            let protocol = Protocol::new(preferred, falls_back);
+            let protocol = IpProtocol::new(preferred, falls_back);
             assert_eq!(choose(found, &protocol), expected, "{protocol:?}");
         }
     }

@@ -14,23 +14,23 @@ use tonic::{
 
 use super::{
     address,
-    report::{Gauge, Report, Step},
-    settings::{Check, Protocol, null_as_default},
+    report::{ProbeGauge, ProbeReport, ProbeStep},
+    settings::{IpProtocol, SettingsError, ValidateSettings, null_as_default},
     tcp::{connect, split},
-    tls::{Handshake, TlsSettings, encrypt},
+    tls::{HandshakeResult, TlsSettings, encrypt},
 };
 use crate::rpc;
 
-const DURATION: Gauge = Gauge::new(
+const DURATION: ProbeGauge = ProbeGauge::new(
     "probe_grpc_duration_seconds",
     "Time spent in each phase of the gRPC probe, in seconds.",
 );
-const SSL: Gauge = Gauge::new("probe_grpc_ssl", "Whether the connection used TLS.");
-const STATUS: Gauge = Gauge::new(
+const SSL: ProbeGauge = ProbeGauge::new("probe_grpc_ssl", "Whether the connection used TLS.");
+const STATUS: ProbeGauge = ProbeGauge::new(
     "probe_grpc_status_code",
     "gRPC status code of the health check.",
 );
-const HEALTH: Gauge = Gauge::new(
+const HEALTH: ProbeGauge = ProbeGauge::new(
     "probe_grpc_healthcheck_response",
     "Serving status that the health check returned.",
 );
@@ -40,6 +40,17 @@ const HEALTHS: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOW
 const SERVING: i32 = 1;
 
 const METHOD: &str = "/grpc.health.v1.Health/Check";
+
+/// A gRPC probe failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum GrpcError {
+    #[error(transparent)]
+    Lookup(#[from] address::LookupError),
+    #[error("health check failed with {:?}: {}", .0.code(), .0.message())]
+    Check(#[source] Status),
+    #[error("serving status is {0}")]
+    NotServing(&'static str),
+}
 
 /// The `grpc` section of a module.
 #[derive(Clone, Debug, Deserialize)]
@@ -81,14 +92,18 @@ struct HealthResponse {
     status: i32,
 }
 
-impl Check for GrpcSettings {
-    fn check(&self) -> Result<(), String> {
+impl ValidateSettings for GrpcSettings {
+    fn check(&self) -> Result<(), SettingsError> {
         self.tls_config.check()
     }
 }
 
 impl GrpcSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), String> {
+    pub(super) async fn probe(
+        &self,
+        target: &str,
+        report: &mut ProbeReport,
+    ) -> Result<(), GrpcError> {
         report.add(&DURATION, "resolve", 0.0);
         report.set(&SSL, 0.0);
         report.set(&STATUS, 0.0);
@@ -99,7 +114,7 @@ impl GrpcSettings {
         let target = target.split('/').next().unwrap_or_default();
         let usual = if self.tls { 443 } else { 80 };
         let (host, port) = split(target).unwrap_or((target.trim_matches(['[', ']']), usual));
-        let protocol = Protocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
+        let protocol = IpProtocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
         let (mut address, took) = address::find(host, &protocol, report).await?;
         address.set_port(port);
         report.add(&DURATION, "resolve", took.as_secs_f64());
@@ -110,13 +125,13 @@ impl GrpcSettings {
         report.set(&STATUS, f64::from(Code::DeadlineExceeded as i32));
         let begun = Instant::now();
         let asked = async {
-            let stream = connect(address, "").await.map_err(Status::unavailable)?;
-            report.begin(Step::Answer);
+            let stream = connect(address, "").await.map_err(unavailable)?;
+            report.begin(ProbeStep::Answer);
             if !self.tls {
                 return self.check_health(stream, target).await;
             }
             let encrypted = encrypt(stream, &self.tls_config, host, &["h2"], report).await;
-            let (stream, handshake) = encrypted.map_err(Status::unavailable)?;
+            let (stream, handshake) = encrypted.map_err(unavailable)?;
             self.report_tls(&handshake, report);
             self.check_health(stream, target).await
         };
@@ -124,21 +139,18 @@ impl GrpcSettings {
         report.add(&DURATION, "check", begun.elapsed().as_secs_f64());
         let code = answer.as_ref().err().map_or(Code::Ok, Status::code);
         report.set(&STATUS, f64::from(code as i32));
-        let health = answer.map_err(|status| {
-            let name = format!("{code:?}");
-            format!("health check failed with {name}: {}", status.message())
-        })?;
+        let health = answer.map_err(GrpcError::Check)?;
         let name = usize::try_from(health).ok();
         let name = name.and_then(|health| HEALTHS.get(health)).copied();
         let name = name.unwrap_or("UNKNOWN");
         report.set_with(&HEALTH, &[("serving_status", name)], 1.0);
         match health {
             SERVING => Ok(()),
-            _ => Err(format!("serving status is {name}")),
+            _ => Err(GrpcError::NotServing(name)),
         }
     }
 
-    fn report_tls(&self, handshake: &Handshake, report: &mut Report) {
+    fn report_tls(&self, handshake: &HandshakeResult, report: &mut ProbeReport) {
         report.set(&SSL, 1.0);
         handshake.report(report);
     }
@@ -165,4 +177,8 @@ impl GrpcSettings {
         let answer: HealthResponse = rpc::call_unary(stream, &origin, METHOD, request).await?;
         Ok(answer.status)
     }
+}
+
+fn unavailable(error: impl std::error::Error) -> Status {
+    Status::unavailable(error.to_string())
 }

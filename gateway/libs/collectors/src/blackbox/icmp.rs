@@ -22,16 +22,16 @@ use tokio::{io::Interest, net::UdpSocket, time::Instant};
 
 use super::{
     address,
-    report::{Gauge, Report, Step},
-    settings::{Check, Protocol},
+    report::{ProbeGauge, ProbeReport, ProbeStep},
+    settings::{IpProtocol, SettingsError, ValidateSettings},
     tcp::source_address,
 };
 
-const DURATION: Gauge = Gauge::new(
+const DURATION: ProbeGauge = ProbeGauge::new(
     "probe_icmp_duration_seconds",
     "Time spent in each phase of the ICMP probe, in seconds.",
 );
-const HOP_LIMIT: Gauge = Gauge::new(
+const HOP_LIMIT: ProbeGauge = ProbeGauge::new(
     "probe_icmp_reply_hop_limit",
     "Hop limit or TTL of the echo reply.",
 );
@@ -44,6 +44,20 @@ const HEAD: usize = 8;
 
 /// Maximum size of an IP packet.
 const PACKET_BYTES: usize = 65_535;
+
+/// An ICMP probe failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum IcmpError {
+    #[error(transparent)]
+    Lookup(#[from] address::LookupError),
+    #[error("failed to open an ICMP socket: {0}")]
+    Open(#[source] io::Error),
+    #[error("failed to ping {address}: {source}")]
+    Ping {
+        address: std::net::IpAddr,
+        source: io::Error,
+    },
+}
 
 /// The `icmp` section of a module.
 #[derive(Clone, Debug, Deserialize)]
@@ -70,38 +84,43 @@ impl Default for IcmpSettings {
     }
 }
 
-impl Check for IcmpSettings {
-    fn check(&self) -> Result<(), String> {
+impl ValidateSettings for IcmpSettings {
+    fn check(&self) -> Result<(), SettingsError> {
         match self.ttl {
-            ..0 => Err("\"ttl\" cannot be negative".to_owned()),
-            256.. => Err("\"ttl\" cannot exceed 255".to_owned()),
-            _ if self.payload_size > PACKET_BYTES - HEAD => Err(format!(
-                "\"payload_size\" cannot exceed {}",
-                PACKET_BYTES - HEAD
-            )),
+            ..0 => Err(SettingsError::Constraint("\"ttl\" cannot be negative")),
+            256.. => Err(SettingsError::Constraint("\"ttl\" cannot exceed 255")),
+            _ if self.payload_size > PACKET_BYTES - HEAD => {
+                Err(SettingsError::PayloadSize(PACKET_BYTES - HEAD))
+            }
             _ => Ok(()),
         }
     }
 }
 
 impl IcmpSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), String> {
+    pub(super) async fn probe(
+        &self,
+        target: &str,
+        report: &mut ProbeReport,
+    ) -> Result<(), IcmpError> {
         for phase in ["resolve", "setup", "rtt"] {
             report.add(&DURATION, phase, 0.0);
         }
-        let protocol = Protocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
+        let protocol = IpProtocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
         let (address, took) = address::find(target, &protocol, report).await?;
         report.add(&DURATION, "resolve", took.as_secs_f64());
         let begun = Instant::now();
-        let socket = Socket::open(address, self)
-            .map_err(|error| format!("failed to open an ICMP socket: {error}"))?;
+        let socket = IcmpSocket::open(address, self).map_err(IcmpError::Open)?;
         let request = self.request(&socket);
         report.add(&DURATION, "setup", begun.elapsed().as_secs_f64());
-        report.begin(Step::Answer);
+        report.begin(ProbeStep::Answer);
         let (took, hops) = socket
             .exchange(&request)
             .await
-            .map_err(|error| format!("failed to ping {}: {error}", address.ip()))?;
+            .map_err(|source| IcmpError::Ping {
+                address: address.ip(),
+                source,
+            })?;
         report.add(&DURATION, "rtt", took.as_secs_f64());
         if let Some(hops) = hops {
             report.set(&HOP_LIMIT, f64::from(hops));
@@ -109,7 +128,7 @@ impl IcmpSettings {
         Ok(())
     }
 
-    fn request(&self, socket: &Socket) -> Vec<u8> {
+    fn request(&self, socket: &IcmpSocket) -> Vec<u8> {
         let size = match self.payload_size {
             0 => PAYLOAD.len(),
             size => size,
@@ -136,7 +155,7 @@ impl IcmpSettings {
 }
 
 /// An ICMP socket for one host.
-struct Socket {
+struct IcmpSocket {
     /// Not a UDP socket: the type only provides readiness through tokio.
     socket: UdpSocket,
     address: SocketAddr,
@@ -144,7 +163,7 @@ struct Socket {
     is_raw: bool,
 }
 
-impl Socket {
+impl IcmpSocket {
     fn open(address: SocketAddr, settings: &IcmpSettings) -> io::Result<Self> {
         let (family, protocol) = match address {
             SocketAddr::V4(_) => (AddressFamily::Inet, SockProtocol::Icmp),

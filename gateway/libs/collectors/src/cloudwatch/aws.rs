@@ -12,7 +12,7 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::web::ResponseFuture;
+use crate::{BoxError, web::ResponseFuture};
 
 /// Maximum number of attempts for a throttled request.
 const TRIES: u32 = 4;
@@ -25,7 +25,7 @@ const PAGES: usize = 1000;
 
 /// An AWS API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Api {
+pub enum AwsApi {
     /// CloudWatch metrics.
     CloudWatch,
     /// The Resource Groups Tagging API.
@@ -36,7 +36,7 @@ pub enum Api {
 
 /// An IAM role to assume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Role {
+pub struct AssumedRole {
     /// The role's ARN. Empty means the default credentials.
     pub arn: String,
     /// External ID to pass when assuming the role.
@@ -47,11 +47,11 @@ pub struct Role {
 #[derive(Clone, Debug)]
 pub struct AwsRequest {
     /// The API to call.
-    pub api: Api,
+    pub api: AwsApi,
     /// The region to call it in.
     pub region: String,
     /// The role to sign the request as.
-    pub role: Role,
+    pub role: AssumedRole,
     /// Value of the `X-Amz-Target` header, or `None` for a form-encoded request.
     pub target: Option<&'static str>,
     /// The JSON or form-encoded body.
@@ -60,9 +60,9 @@ pub struct AwsRequest {
 
 /// Sends requests to AWS.
 #[derive(Clone)]
-pub struct Aws(Arc<dyn Fn(AwsRequest) -> ResponseFuture + Send + Sync>);
+pub struct AwsTransport(Arc<dyn Fn(AwsRequest) -> ResponseFuture + Send + Sync>);
 
-impl Aws {
+impl AwsTransport {
     /// Wraps a function that sends a request. The function must enforce its own timeout.
     pub fn new(
         send_request: impl Fn(AwsRequest) -> ResponseFuture + Send + Sync + 'static,
@@ -71,7 +71,7 @@ impl Aws {
     }
 }
 
-impl fmt::Debug for Aws {
+impl fmt::Debug for AwsTransport {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Aws")
     }
@@ -80,17 +80,17 @@ impl fmt::Debug for Aws {
 /// A client for one region and role.
 #[derive(Clone, Debug)]
 pub(super) struct RegionClient {
-    pub(super) aws: Aws,
+    pub(super) aws: AwsTransport,
     pub(super) region: String,
-    pub(super) role: Role,
-    pub(super) counts: Arc<Counts>,
+    pub(super) role: AssumedRole,
+    pub(super) counts: Arc<RequestCounts>,
 }
 
 /// Request counters, which matter because AWS charges per request.
 #[derive(Debug, Default)]
-pub(super) struct Counts(Mutex<BTreeMap<(&'static str, &'static str), f64>>);
+pub(super) struct RequestCounts(Mutex<BTreeMap<(&'static str, &'static str), f64>>);
 
-impl Counts {
+impl RequestCounts {
     pub(super) fn add(&self, metric: &'static str, name: &'static str, count: f64) {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *counts.entry((metric, name)).or_default() += count;
@@ -111,13 +111,35 @@ pub(super) const METRICS: &str = "yace_cloudwatch_getmetricdata_metrics_requeste
 /// Requests to the tagging API.
 pub(super) const RESOURCES: &str = "yace_cloudwatch_resourcegrouptaggingapi_requests_total";
 
+/// A request to an AWS API failed, or found nothing to query.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AwsError {
+    #[error(transparent)]
+    Transport(BoxError),
+    #[error("{status}: {message}")]
+    Status { status: StatusCode, message: String },
+    #[error(transparent)]
+    Decode(serde_json::Error),
+    #[error("no attempt was made")]
+    NoAttempt,
+    #[error("{name}: {source}")]
+    Call {
+        name: &'static str,
+        source: Box<Self>,
+    },
+    #[error("GetCallerIdentity: the response contains no account")]
+    NoAccount,
+    #[error("found no tagged resources that match the job")]
+    NoResources,
+}
+
 impl RegionClient {
     async fn send_request(
         &self,
-        api: Api,
+        api: AwsApi,
         target: Option<&'static str>,
         body: Bytes,
-    ) -> Result<Bytes, String> {
+    ) -> Result<Bytes, AwsError> {
         let mut pause = PAUSE;
         for attempt in 1.. {
             let answer = (self.aws.0)(AwsRequest {
@@ -127,7 +149,7 @@ impl RegionClient {
                 target,
                 body: body.clone(),
             });
-            let answer = answer.await?;
+            let answer = answer.await.map_err(AwsError::Transport)?;
             if answer.status() == StatusCode::OK {
                 return Ok(answer.into_body());
             }
@@ -140,15 +162,15 @@ impl RegionClient {
                 let said = serde_json::from_str(&why).unwrap_or(Value::Null);
                 let said = said["message"].as_str().or(said["Message"].as_str());
                 let said = said.map_or(why.trim(), |said| said);
-                return Err(format!(
-                    "{status}: {}",
-                    said.chars().take(300).collect::<String>()
-                ));
+                return Err(AwsError::Status {
+                    status,
+                    message: said.chars().take(300).collect::<String>(),
+                });
             }
             sleep(pause).await;
             pause *= 2;
         }
-        Err("no attempt was made".to_owned())
+        Err(AwsError::NoAttempt)
     }
 
     /// Fetches all pages and concatenates their `list` fields. `token` names the pagination field.
@@ -157,25 +179,27 @@ impl RegionClient {
     /// Fails if any request fails.
     async fn pages(
         &self,
-        (api, target, name): (Api, &'static str, &'static str),
+        (api, target, name): (AwsApi, &'static str, &'static str),
         mut question: Value,
         (list, token): (&str, &str),
-    ) -> Result<Vec<Value>, String> {
+    ) -> Result<Vec<Value>, AwsError> {
         let mut all = Vec::new();
         for _ in 0..PAGES {
             match api {
-                Api::Tagging => self.counts.add(RESOURCES, "", 1.0),
+                AwsApi::Tagging => self.counts.add(RESOURCES, "", 1.0),
                 _ => self.counts.add(REQUESTS, name, 1.0),
             }
             let answer = self
                 .send_request(api, Some(target), question.to_string().into())
                 .await;
-            let answer = answer.and_then(|answer| {
-                serde_json::from_slice(&answer).map_err(|error| error.to_string())
-            });
+            let answer =
+                answer.and_then(|answer| serde_json::from_slice(&answer).map_err(AwsError::Decode));
             let mut answer: Value = answer.map_err(|why| {
                 self.counts.add(ERRORS, name, 1.0);
-                format!("{name}: {why}")
+                AwsError::Call {
+                    name,
+                    source: Box::new(why),
+                }
             })?;
             if let Some(Value::Array(found)) = answer.get_mut(list).map(Value::take) {
                 all.extend(found);
@@ -194,13 +218,13 @@ impl RegionClient {
         namespace: &str,
         metric: &str,
         is_recent: bool,
-    ) -> Result<Vec<Value>, String> {
+    ) -> Result<Vec<Value>, AwsError> {
         let mut question = json!({"Namespace": namespace, "MetricName": metric});
         if is_recent {
             question["RecentlyActive"] = "PT3H".into();
         }
         let what = (
-            Api::CloudWatch,
+            AwsApi::CloudWatch,
             "GraniteServiceVersion20100801.ListMetrics",
             "ListMetrics",
         );
@@ -208,9 +232,9 @@ impl RegionClient {
     }
 
     /// Calls `GetMetricData`, which returns the newest values first.
-    pub(super) async fn data(&self, question: Value) -> Result<Vec<Value>, String> {
+    pub(super) async fn data(&self, question: Value) -> Result<Vec<Value>, AwsError> {
         let what = (
-            Api::CloudWatch,
+            AwsApi::CloudWatch,
             "GraniteServiceVersion20100801.GetMetricData",
             "GetMetricData",
         );
@@ -219,9 +243,9 @@ impl RegionClient {
     }
 
     /// Calls `GetMetricStatistics`.
-    pub(super) async fn statistics(&self, question: Value) -> Result<Vec<Value>, String> {
+    pub(super) async fn statistics(&self, question: Value) -> Result<Vec<Value>, AwsError> {
         let what = (
-            Api::CloudWatch,
+            AwsApi::CloudWatch,
             "GraniteServiceVersion20100801.GetMetricStatistics",
             "GetMetricStatistics",
         );
@@ -230,9 +254,9 @@ impl RegionClient {
     }
 
     /// Calls `GetResources`, which returns resources with their tags.
-    pub(super) async fn resources(&self, question: Value) -> Result<Vec<Value>, String> {
+    pub(super) async fn resources(&self, question: Value) -> Result<Vec<Value>, AwsError> {
         let what = (
-            Api::Tagging,
+            AwsApi::Tagging,
             "ResourceGroupsTaggingAPI_20170126.GetResources",
             "GetResources",
         );
@@ -245,18 +269,19 @@ impl RegionClient {
     }
 
     /// Returns the account ID of the credentials.
-    pub(super) async fn account(&self) -> Result<String, String> {
+    pub(super) async fn account(&self) -> Result<String, AwsError> {
         let form = "Action=GetCallerIdentity&Version=2011-06-15";
-        let answer = self.send_request(Api::Sts, None, Bytes::from_static(form.as_bytes()));
-        let answer = answer
-            .await
-            .map_err(|why| format!("GetCallerIdentity: {why}"))?;
+        let answer = self.send_request(AwsApi::Sts, None, Bytes::from_static(form.as_bytes()));
+        let answer = answer.await.map_err(|why| AwsError::Call {
+            name: "GetCallerIdentity",
+            source: Box::new(why),
+        })?;
         let answer = String::from_utf8_lossy(&answer);
         let account = answer
             .split_once("<Account>")
             .and_then(|(_, rest)| rest.split_once("</Account>"));
         account
             .map(|(account, _)| account.trim().to_owned())
-            .ok_or_else(|| "GetCallerIdentity: the response contains no account".to_owned())
+            .ok_or(AwsError::NoAccount)
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::rows::{rows, text, write_metrics};
-use crate::page::Page;
+use crate::page::ExpositionWriter;
 
 const NODE: &str = "\
 os.cpu.load_average.1m os_load1 gauge - Load average of the host over a minute.
@@ -149,12 +149,12 @@ write_kilobytes filesystem_io_stats_device_write_size_kilobytes_sum counter - Ki
 ";
 
 /// Writes the response of `/_nodes/stats`.
-pub(super) fn write(answer: &Value, page: &mut Page) {
+pub(super) fn write(answer: &Value, page: &mut ExpositionWriter) {
     let cluster = text(answer, &["cluster_name"]);
     let tables = [NODE, COLLECTOR, BREAKER, THREAD_POOL, DATA, DEVICE].map(rows);
     let [node_rows, collectors, breakers, pools, data, devices] = &tables;
     for (_, node) in members(answer, &["nodes"]) {
-        let roles = Roles::of(node);
+        let roles = NodeRoles::of(node);
         let place = [
             ("cluster", cluster),
             ("host", text(node, &["host"])),
@@ -193,9 +193,9 @@ pub(super) fn write(answer: &Value, page: &mut Page) {
 }
 
 /// The roles of a node.
-struct Roles<'a>(Vec<&'a str>);
+struct NodeRoles<'a>(Vec<&'a str>);
 
-impl<'a> Roles<'a> {
+impl<'a> NodeRoles<'a> {
     fn of(node: &'a Value) -> Self {
         let named = elements(node, &["roles"]).filter_map(Value::as_str);
         let mut roles: Vec<&str> = named

@@ -7,7 +7,7 @@ mod app;
 #[cfg(test)]
 mod tests;
 
-pub use app::App;
+pub use app::{AppKeyError, GitHubApp};
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,8 +21,8 @@ use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
     log_once::LogOnce,
-    page::Page,
-    web::{HttpTransport, run_concurrently},
+    page::ExpositionWriter,
+    web::{HttpTransport, RequestError, run_concurrently},
 };
 
 /// The maximum page size that GitHub allows.
@@ -34,9 +34,37 @@ const PAGES: usize = 100;
 /// Maximum number of concurrent requests, which GitHub asks clients to keep low.
 const AT_ONCE: usize = 10;
 
+/// A request to the GitHub API failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ApiError {
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error("{path} returned HTTP status {status}{hint}")]
+    Status {
+        path: String,
+        status: StatusCode,
+        hint: &'static str,
+    },
+    #[error("invalid response from {path}: {source}")]
+    Decode {
+        path: String,
+        source: serde_json::Error,
+    },
+    #[error(transparent)]
+    TokenRequest(#[from] http::Error),
+    #[error(
+        "failed to get an installation token: HTTP status {0}; check the App's ID, key and installation ID"
+    )]
+    TokenStatus(StatusCode),
+    #[error("the installation token is not a valid HTTP header value")]
+    InvalidToken,
+    #[error("failed to sign with the App's private key")]
+    Signing,
+}
+
 /// Selects the repositories to collect.
 #[derive(Debug, Default)]
-pub struct Options {
+pub struct GitHubOptions {
     /// Repositories, as `owner/name`.
     pub repositories: Vec<String>,
     /// Organizations whose repositories are collected.
@@ -44,14 +72,14 @@ pub struct Options {
     /// Users whose repositories are collected.
     pub users: Vec<String>,
     /// The App to authenticate as, if the client has no token.
-    pub app: Option<App>,
+    pub app: Option<GitHubApp>,
 }
 
 /// The GitHub collector.
 #[derive(Debug)]
 pub struct GitHub {
     web: HttpTransport,
-    options: Options,
+    options: GitHubOptions,
     /// Cached responses by path.
     kept: Mutex<BTreeMap<String, CachedResponse>>,
     said: LogOnce,
@@ -67,8 +95,8 @@ struct CachedResponse {
 #[derive(Deserialize)]
 struct Repository {
     name: String,
-    owner: Owner,
-    license: Option<License>,
+    owner: RepositoryOwner,
+    license: Option<RepositoryLicense>,
     language: Option<String>,
     #[serde(default)]
     archived: bool,
@@ -90,12 +118,12 @@ struct Repository {
 }
 
 #[derive(Deserialize)]
-struct Owner {
+struct RepositoryOwner {
     login: String,
 }
 
 #[derive(Deserialize)]
-struct License {
+struct RepositoryLicense {
     key: String,
 }
 
@@ -103,11 +131,11 @@ struct License {
 struct Release {
     name: Option<String>,
     tag_name: String,
-    assets: Vec<Asset>,
+    assets: Vec<ReleaseAsset>,
 }
 
 #[derive(Deserialize)]
-struct Asset {
+struct ReleaseAsset {
     name: String,
     download_count: f64,
     created_at: String,
@@ -122,7 +150,7 @@ struct RepositoryData {
 
 impl GitHub {
     /// Creates the collector.
-    pub fn new(web: HttpTransport, options: Options) -> Self {
+    pub fn new(web: HttpTransport, options: GitHubOptions) -> Self {
         Self {
             web,
             options,
@@ -135,7 +163,7 @@ impl GitHub {
     ///
     /// # Errors
     /// Fails if the API is unreachable or App authentication fails.
-    pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), String> {
+    pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), ApiError> {
         let token = match &self.options.app {
             Some(app) => Some(app.token(&self.web).await?),
             None => None,
@@ -144,7 +172,7 @@ impl GitHub {
         if let (StatusCode::UNAUTHORIZED, Some(app)) = (rates.status, &self.options.app) {
             app.forget();
         }
-        let page = &mut Page::new(exposition);
+        let page = &mut ExpositionWriter::new(exposition);
         write_rates(&rates.headers, page);
 
         let token = token.as_ref();
@@ -188,7 +216,7 @@ impl GitHub {
         &self,
         name: &str,
         token: Option<&HeaderValue>,
-    ) -> Result<RepositoryData, String> {
+    ) -> Result<RepositoryData, ApiError> {
         let path = format!("/repos/{name}");
         let answer = self.get(&path, token).await?;
         let repository: Repository = read(&path, &answer.body)?;
@@ -209,7 +237,7 @@ impl GitHub {
         &self,
         path: &str,
         token: Option<&HeaderValue>,
-    ) -> Result<Vec<T>, String> {
+    ) -> Result<Vec<T>, ApiError> {
         let mut all = Vec::new();
         for page in 1..=PAGES {
             let path = format!("{path}?per_page={PER_PAGE}&page={page}");
@@ -223,7 +251,11 @@ impl GitHub {
     }
 
     /// Sends a conditional request, and returns the new or the cached response.
-    async fn get(&self, path: &str, token: Option<&HeaderValue>) -> Result<CachedResponse, String> {
+    async fn get(
+        &self,
+        path: &str,
+        token: Option<&HeaderValue>,
+    ) -> Result<CachedResponse, ApiError> {
         let kept = {
             let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
             kept.get(path).cloned()
@@ -249,10 +281,11 @@ impl GitHub {
                 };
                 Ok(found)
             }
-            (status, _) => Err(format!(
-                "{path} returned HTTP status {status}{}",
-                answer.hint()
-            )),
+            (status, _) => Err(ApiError::Status {
+                path: path.to_owned(),
+                status,
+                hint: answer.hint(),
+            }),
         }
     }
 
@@ -261,7 +294,7 @@ impl GitHub {
         path: &str,
         token: Option<&HeaderValue>,
         tag: Option<&HeaderValue>,
-    ) -> Result<ApiResponse, String> {
+    ) -> Result<ApiResponse, ApiError> {
         let mut request = Request::get(path);
         if let Some(token) = token {
             request = request.header(header::AUTHORIZATION, token);
@@ -270,7 +303,10 @@ impl GitHub {
             request = request.header(header::IF_NONE_MATCH, tag);
         }
         let request = request.body(Bytes::new());
-        let request = request.map_err(|error| format!("{path}: {error}"))?;
+        let request = request.map_err(|source| RequestError::Invalid {
+            path: path.to_owned(),
+            source,
+        })?;
         let (head, body) = self.web.send(request).await?.into_parts();
         Ok(ApiResponse {
             status: head.status,
@@ -306,7 +342,7 @@ impl ApiResponse {
 }
 
 impl RepositoryData {
-    fn write(&self, page: &mut Page) {
+    fn write(&self, page: &mut ExpositionWriter) {
         let repository = &self.repository;
         let word = |is_so| if is_so { "true" } else { "false" };
         let license = repository.license.as_ref();
@@ -365,7 +401,7 @@ impl RepositoryData {
 }
 
 /// Writes the rate limit metrics, if the server has a rate limit.
-fn write_rates(headers: &HeaderMap, page: &mut Page) {
+fn write_rates(headers: &HeaderMap, page: &mut ExpositionWriter) {
     for (name, help) in [
         ("limit", "Number of API requests allowed per hour."),
         (
@@ -384,7 +420,10 @@ fn number(headers: &HeaderMap, name: &str) -> Option<f64> {
     headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
-fn read<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, String> {
+fn read<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, ApiError> {
     let read = serde_json::from_slice(body);
-    read.map_err(|error| format!("invalid response from {path}: {error}"))
+    read.map_err(|source| ApiError::Decode {
+        path: path.to_owned(),
+        source,
+    })
 }

@@ -4,7 +4,10 @@ use std::fmt;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::bson::{Document, Value};
+use super::{
+    bson::{BsonDocument, BsonValue},
+    error::MongoError,
+};
 use crate::dial::Stream;
 
 /// The largest message that a server sends.
@@ -17,18 +20,18 @@ const MESSAGE: i32 = 2013;
 const HEAD: usize = 21;
 
 /// A connection to a server.
-pub(super) struct Connection {
+pub(super) struct MongoConnection {
     stream: Stream,
     sent: i32,
 }
 
-impl fmt::Debug for Connection {
+impl fmt::Debug for MongoConnection {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Connection")
     }
 }
 
-impl Connection {
+impl MongoConnection {
     pub(super) fn new(stream: Stream) -> Self {
         Self { stream, sent: 0 }
     }
@@ -45,28 +48,28 @@ impl Connection {
     pub(super) async fn run(
         &mut self,
         database: &str,
-        command: Document,
-    ) -> Result<Document, String> {
+        command: BsonDocument,
+    ) -> Result<BsonDocument, MongoError> {
         // Secondaries reject reads without a read preference.
-        let preference = Document::default().with("mode", "primaryPreferred");
+        let preference = BsonDocument::default().with("mode", "primaryPreferred");
         let command = command
             .with("$db", database)
             .with("$readPreference", preference);
         let body = command.encode();
         self.sent = self.sent.wrapping_add(1);
         let mut request = Vec::with_capacity(HEAD + body.len());
-        let length = i32::try_from(HEAD + body.len()).map_err(|error| error.to_string())?;
+        let length = i32::try_from(HEAD + body.len()).map_err(MongoError::RequestTooLarge)?;
         for number in [length, self.sent, 0, MESSAGE, 0] {
             request.extend(number.to_le_bytes());
         }
         request.push(0);
         request.extend(body);
-        let broke = |error: std::io::Error| format!("connection failed: {error}");
-        self.stream.write_all(&request).await.map_err(broke)?;
-        self.stream.flush().await.map_err(broke)?;
+
+        self.stream.write_all(&request).await?;
+        self.stream.flush().await?;
 
         let mut head = [0; HEAD];
-        self.stream.read_exact(&mut head).await.map_err(broke)?;
+        self.stream.read_exact(&mut head).await?;
         let number = |from: usize| {
             let bytes = head[from..].first_chunk().copied().unwrap_or_default();
             i32::from_le_bytes(bytes)
@@ -76,26 +79,29 @@ impl Connection {
             || head[HEAD - 1] != 0
             || !(HEAD..=MAX_RESPONSE_BYTES).contains(&length)
         {
-            return Err("the server does not use the MongoDB wire protocol".to_owned());
+            return Err(MongoError::Protocol);
         }
         let mut body = vec![0; length - HEAD];
-        self.stream.read_exact(&mut body).await.map_err(broke)?;
-        let answer = Document::decode(&body)?;
+        self.stream.read_exact(&mut body).await?;
+        let answer = BsonDocument::decode(&body)?;
         match answer.number(&["ok"]) {
             1.0 => Ok(answer),
-            _ => Err(refusal(&answer)),
+            _ => Err(MongoError::Command {
+                code_name: answer.text(&["codeName"]).to_owned(),
+                message: answer.text(&["errmsg"]).to_owned(),
+            }),
         }
     }
 
     /// Runs a cursor command and returns all of its documents.
     ///
     /// # Errors
-    /// As [`Connection::run`].
+    /// As [`MongoConnection::run`].
     pub(super) async fn all(
         &mut self,
         database: &str,
-        command: Document,
-    ) -> Result<Vec<Document>, String> {
+        command: BsonDocument,
+    ) -> Result<Vec<BsonDocument>, MongoError> {
         let mut answer = self.run(database, command).await?;
         let mut all = Vec::new();
         loop {
@@ -103,7 +109,7 @@ impl Connection {
                 all.extend(answer.documents(&["cursor", batch]).cloned());
             }
             let cursor = match answer.at(&["cursor", "id"]) {
-                Some(Value::Long(id)) if *id != 0 => *id,
+                Some(BsonValue::Long(id)) if *id != 0 => *id,
                 _ => return Ok(all),
             };
             // `database.collection`, where the collection name may contain dots.
@@ -111,19 +117,10 @@ impl Connection {
             let collection = place
                 .split_once('.')
                 .map_or("", |(_, collection)| collection);
-            let more = Document::default()
+            let more = BsonDocument::default()
                 .with("getMore", cursor)
                 .with("collection", collection);
             answer = self.run(database, more).await?;
         }
-    }
-}
-
-/// Formats the error in a command response.
-fn refusal(answer: &Document) -> String {
-    let (name, why) = (answer.text(&["codeName"]), answer.text(&["errmsg"]));
-    match name {
-        "" => why.to_owned(),
-        name => format!("{why} ({name})"),
     }
 }

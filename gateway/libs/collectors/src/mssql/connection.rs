@@ -10,13 +10,14 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use super::{
-    packets::{self, Kind, Wrapped},
-    source::{Encryption, Source},
-    tokens::Answer,
+    packets::{self, PacketKind, TdsTlsStream},
+    source::{DataSource, EncryptionMode},
+    tokens::TdsResponse,
 };
 use crate::{
-    dial::{Dialer, LIMIT, Stream},
-    sql::{self, PING, Query, QueryError, Rows},
+    BoxError,
+    dial::{DialError, Dialer, LIMIT, Stream},
+    sql::{self, ConnectError, PING, QueryError, ResultSet, SqlQuery},
 };
 
 /// The port of the SQL Server Browser, which resolves instance names to ports.
@@ -29,54 +30,98 @@ const REDIRECTS_MAX: usize = 3;
 const ENCRYPTED: u8 = 1;
 const NOT_ENCRYPTED: u8 = 2;
 
+/// A login or an exchange with the server failed.
+#[derive(Debug, thiserror::Error)]
+enum TdsError {
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    #[error("connection failed: {0}")]
+    Io(#[from] std::io::Error),
+    #[error(
+        "failed to resolve the port of instance {instance} on {host}: {source}; set the port \
+             in the connection string"
+    )]
+    Browser {
+        instance: String,
+        host: String,
+        source: BoxError,
+    },
+    #[error("invalid pre-login response")]
+    PreLogin,
+    #[error("the server requires encryption, but encrypt=disable is set")]
+    EncryptionRequired,
+    #[error("the server does not support encryption, but encrypt=true is set")]
+    EncryptionUnsupported,
+    #[error("TLS is not configured")]
+    NoTls,
+    #[error("invalid TLS server name {0:?}")]
+    ServerName(String),
+    #[error("TLS handshake failed: {0}")]
+    Handshake(#[source] std::io::Error),
+    #[error("{0}")]
+    Rejected(String),
+    #[error("the server did not acknowledge the login")]
+    NotAcknowledged,
+    #[error("too many login redirects")]
+    TooManyRedirects,
+    #[error("failed to decode the response")]
+    Decode,
+}
+
 /// Connection settings.
 #[derive(Clone)]
-pub(super) struct Login {
-    pub(super) source: Source,
+pub(super) struct LoginSettings {
+    pub(super) source: DataSource,
     pub(super) dialer: Dialer,
     pub(super) tls: Option<Arc<ClientConfig>>,
     /// Maximum connection lifetime, or 0 for unlimited.
     pub(super) lifetime: Duration,
 }
 
-impl std::fmt::Debug for Login {
+impl std::fmt::Debug for LoginSettings {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.source.fmt(formatter)
     }
 }
 
-pub(super) struct Connection {
+pub(super) struct TdsConnection {
     stream: Stream,
     /// When the connection's lifetime ends.
     end: Option<Instant>,
 }
 
-impl sql::Connection for Connection {
-    type Source = Login;
+impl sql::SqlConnection for TdsConnection {
+    type Source = LoginSettings;
 
-    async fn open(login: &Login, deadline: Instant) -> Result<Self, String> {
+    async fn open(login: &LoginSettings, deadline: Instant) -> Result<Self, ConnectError> {
         let opened = timeout_at(deadline, Self::log_in(login)).await;
-        opened.unwrap_or_else(|_| Err("login timed out".to_owned()))
+        opened
+            .map_err(|_| ConnectError::LoginTimeout)?
+            .map_err(ConnectError::failed)
     }
 
-    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
+    async fn query(
+        &mut self,
+        query: &SqlQuery,
+        deadline: Instant,
+    ) -> Result<ResultSet, QueryError> {
         let is_old = self.end.is_some_and(|end| end <= Instant::now());
         if query.sql == PING && is_old {
             return Err(QueryError::Connection(
                 "the connection exceeded its maximum lifetime".to_owned(),
             ));
         }
-        let answer = timeout_at(deadline, self.ask(&query.sql)).await;
+        let answer = timeout_at(deadline, self.execute(&query.sql)).await;
         let answer = answer.map_err(|_| QueryError::Timeout)?;
-        let answer = answer.map_err(QueryError::Connection)?;
+        let answer = answer.map_err(|error| QueryError::Connection(error.to_string()))?;
         answer
             .error
             .map_or(Ok(answer.rows), |why| Err(QueryError::Rejected(why)))
     }
 }
 
-impl Connection {
-    async fn log_in(login: &Login) -> Result<Self, String> {
+impl TdsConnection {
+    async fn log_in(login: &LoginSettings) -> Result<Self, TdsError> {
         let source = &login.source;
         let mut place = (source.host.clone(), port(source).await?);
         for _ in 0..REDIRECTS_MAX {
@@ -96,16 +141,16 @@ impl Connection {
                 }
             }
         }
-        Err("too many login redirects".to_owned())
+        Err(TdsError::TooManyRedirects)
     }
 
-    async fn ask(&mut self, sql: &str) -> Result<Answer, String> {
+    async fn execute(&mut self, sql: &str) -> Result<TdsResponse, TdsError> {
         // The header of a batch outside a transaction.
         let mut batch = Vec::from([22, 0, 0, 0, 18, 0, 0, 0, 2, 0]);
         batch.extend([0; 8]);
         batch.extend([1, 0, 0, 0]);
         batch.extend(wide(sql));
-        exchange(&mut self.stream, Kind::Batch, &batch).await
+        exchange(&mut self.stream, PacketKind::Batch, &batch).await
     }
 }
 
@@ -114,28 +159,30 @@ fn wide(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-async fn exchange(stream: &mut Stream, kind: Kind, message: &[u8]) -> Result<Answer, String> {
-    let broke = |error| format!("connection failed: {error}");
-    packets::send(stream, kind, message).await.map_err(broke)?;
-    let answer = packets::receive(stream).await.map_err(broke)?;
-    Answer::read(&answer).ok_or_else(|| "failed to decode the response".to_owned())
+async fn exchange(
+    stream: &mut Stream,
+    kind: PacketKind,
+    message: &[u8],
+) -> Result<TdsResponse, TdsError> {
+    packets::send(stream, kind, message).await?;
+    let answer = packets::receive(stream).await?;
+    TdsResponse::read(&answer).ok_or(TdsError::Decode)
 }
 
 /// Returns the configured port, or resolves the instance name to one.
-async fn port(source: &Source) -> Result<u16, String> {
+async fn port(source: &DataSource) -> Result<u16, TdsError> {
     match source.port {
         Some(port) => Ok(port),
         None => ask_browser((&source.host, BROWSER), &source.instance).await,
     }
 }
 
-async fn ask_browser(place: (&str, u16), instance: &str) -> Result<u16, String> {
+async fn ask_browser(place: (&str, u16), instance: &str) -> Result<u16, TdsError> {
     let (host, _) = place;
-    let failed = |why: String| {
-        format!(
-            "failed to resolve the port of instance {instance} on {host}: {why}; set the port \
-             in the connection string"
-        )
+    let failed = |source: BoxError| TdsError::Browser {
+        instance: instance.to_owned(),
+        host: host.to_owned(),
+        source,
     };
     let asked = async {
         let socket = UdpSocket::bind(("0.0.0.0", 0)).await?;
@@ -147,58 +194,59 @@ async fn ask_browser(place: (&str, u16), instance: &str) -> Result<u16, String> 
         std::io::Result::Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
     };
     let answer = timeout_at(Instant::now() + LIMIT, asked).await;
-    let answer = answer.map_err(|_| failed("timed out".to_owned()))?;
-    let answer = answer.map_err(|error| failed(error.to_string()))?;
+    let answer = answer.map_err(|_| failed("timed out".into()))?;
+    let answer = answer.map_err(|error| failed(error.into()))?;
     // Names and values, such as `...;tcp;49172;;`.
     let mut words = answer.split(';').skip_while(|word| *word != "tcp").skip(1);
     let port = words.next().and_then(|port| port.parse().ok());
-    port.ok_or_else(|| failed("the instance has no TCP port".to_owned()))
+    port.ok_or_else(|| failed("the instance has no TCP port".into()))
 }
 
 /// Negotiates encryption and logs in.
-async fn greet(login: &Login, host: &str, stream: Stream) -> Result<(Stream, Answer), String> {
+async fn greet(
+    login: &LoginSettings,
+    host: &str,
+    stream: Stream,
+) -> Result<(Stream, TdsResponse), TdsError> {
     let source = &login.source;
     let mut stream = match source.encryption {
-        Encryption::Strict => encrypted(login, host, stream).await?,
+        EncryptionMode::Strict => encrypted(login, host, stream).await?,
         _ => stream,
     };
     let wanted = match source.encryption {
-        Encryption::Never | Encryption::Strict => NOT_ENCRYPTED,
-        Encryption::Preferred | Encryption::Required => ENCRYPTED,
+        EncryptionMode::Never | EncryptionMode::Strict => NOT_ENCRYPTED,
+        EncryptionMode::Preferred | EncryptionMode::Required => ENCRYPTED,
     };
-    let broke = |error| format!("connection failed: {error}");
+
     // Two options, each with an offset and a length: the version, which is ignored, and encryption.
     let greeting = [
         0, 0, 11, 0, 6, 1, 0, 17, 0, 1, 0xff, 16, 0, 0, 0, 0, 0, wanted,
     ];
-    packets::send(&mut stream, Kind::Greeting, &greeting)
-        .await
-        .map_err(broke)?;
-    let answer = packets::receive(&mut stream).await.map_err(broke)?;
-    let can = encryption(&answer).ok_or_else(|| "invalid pre-login response".to_owned())?;
+    packets::send(&mut stream, PacketKind::Greeting, &greeting).await?;
+    let answer = packets::receive(&mut stream).await?;
+    let can = encryption(&answer).ok_or(TdsError::PreLogin)?;
     match (source.encryption, can) {
-        (Encryption::Strict, _) | (Encryption::Never | Encryption::Preferred, NOT_ENCRYPTED) => {}
-        (Encryption::Never, _) => {
-            return Err("the server requires encryption, but encrypt=disable is set".to_owned());
+        (EncryptionMode::Strict, _)
+        | (EncryptionMode::Never | EncryptionMode::Preferred, NOT_ENCRYPTED) => {}
+        (EncryptionMode::Never, _) => {
+            return Err(TdsError::EncryptionRequired);
         }
-        (Encryption::Required, NOT_ENCRYPTED) => {
-            return Err(
-                "the server does not support encryption, but encrypt=true is set".to_owned(),
-            );
+        (EncryptionMode::Required, NOT_ENCRYPTED) => {
+            return Err(TdsError::EncryptionUnsupported);
         }
         _ => {
-            let mut wrapped = connect(login, host, Wrapped::new(stream)).await?;
+            let mut wrapped = connect(login, host, TdsTlsStream::new(stream)).await?;
             wrapped.get_mut().0.open();
             stream = Box::new(wrapped);
         }
     }
-    let answer = exchange(&mut stream, Kind::Login, &form(source, host)).await?;
+    let answer = exchange(&mut stream, PacketKind::Login, &form(source, host)).await?;
     match (answer.error, answer.is_logged_in) {
-        (Some(why), _) => Err(why),
-        (None, false) => Err("the server did not acknowledge the login".to_owned()),
+        (Some(message), _) => Err(TdsError::Rejected(message)),
+        (None, false) => Err(TdsError::NotAcknowledged),
         (None, true) => Ok((
             stream,
-            Answer {
+            TdsResponse {
                 error: None,
                 ..answer
             },
@@ -216,29 +264,29 @@ fn encryption(greeting: &[u8]) -> Option<u8> {
     greeting.get(usize::from(place?)).copied()
 }
 
-async fn encrypted(login: &Login, host: &str, stream: Stream) -> Result<Stream, String> {
+async fn encrypted(login: &LoginSettings, host: &str, stream: Stream) -> Result<Stream, TdsError> {
     Ok(Box::new(connect(login, host, stream).await?))
 }
 
 async fn connect<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
-    login: &Login,
+    login: &LoginSettings,
     host: &str,
     stream: S,
-) -> Result<tokio_rustls::client::TlsStream<S>, String> {
+) -> Result<tokio_rustls::client::TlsStream<S>, TdsError> {
     let config = login.tls.clone();
-    let config = config.ok_or_else(|| "TLS is not configured".to_owned())?;
+    let config = config.ok_or(TdsError::NoTls)?;
     let name = match &*login.source.server_name {
         "" => host,
         name => name,
     };
-    let name = ServerName::try_from(name.to_owned())
-        .map_err(|_| format!("invalid TLS server name {name:?}"))?;
+    let name =
+        ServerName::try_from(name.to_owned()).map_err(|_| TdsError::ServerName(name.to_owned()))?;
     let connected = TlsConnector::from(config).connect(name, stream).await;
-    connected.map_err(|error| format!("TLS handshake failed: {error}"))
+    connected.map_err(TdsError::Handshake)
 }
 
 /// Builds the LOGIN7 message.
-fn form(source: &Source, host: &str) -> Vec<u8> {
+fn form(source: &DataSource, host: &str) -> Vec<u8> {
     /// The size of the fixed part before the strings.
     const HEAD: u16 = 94;
     // The protocol obfuscates the password; this is not encryption.

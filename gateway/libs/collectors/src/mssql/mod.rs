@@ -13,8 +13,8 @@ mod tests;
 mod tokens;
 mod values;
 
-pub use queries::Queries;
-pub use source::{Encryption, Source};
+pub use queries::{QueriesError, QuerySet};
+pub use source::{DataSource, EncryptionMode, SourceError};
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,15 +24,23 @@ use tokio::time::Instant;
 
 use crate::{
     dial::Dialer,
-    page::Page,
-    sql::{LogOnce, PlannedQuery, QueryResult, Server},
+    page::ExpositionWriter,
+    sql::{ConnectError, DatabaseServer, LogOnce, PlannedQuery, QueryResult},
 };
-use connection::{Connection, Login};
+use connection::{LoginSettings, TdsConnection};
+
+/// A scrape failed because the server is unreachable or rejected the login.
+#[derive(Debug, thiserror::Error)]
+#[error("{server}: {source}")]
+pub struct ScrapeError {
+    server: String,
+    source: ConnectError,
+}
 
 /// Options of the SQL Server collector.
-pub struct Options {
+pub struct SqlServerOptions {
     /// The server's address and credentials.
-    pub source: Source,
+    pub source: DataSource,
     /// Opens connections.
     pub dialer: Dialer,
     /// TLS settings, unless encryption is disabled.
@@ -43,7 +51,7 @@ pub struct Options {
     /// omitted.
     pub name: String,
     /// The queries to run.
-    pub queries: Queries,
+    pub queries: QuerySet,
     /// Timeout for a whole collection.
     pub limit: Duration,
 }
@@ -51,24 +59,24 @@ pub struct Options {
 /// The SQL Server collector.
 #[derive(Debug)]
 pub struct SqlServer {
-    server: Server<Connection>,
+    server: DatabaseServer<TdsConnection>,
     name: String,
-    queries: Queries,
+    queries: QuerySet,
     limit: Duration,
     said: LogOnce,
 }
 
 impl SqlServer {
     /// Creates the collector.
-    pub fn new(options: Options) -> Self {
-        let login = Login {
+    pub fn new(options: SqlServerOptions) -> Self {
+        let login = LoginSettings {
             source: options.source,
             dialer: options.dialer,
             tls: options.tls,
             lifetime: options.lifetime,
         };
         Self {
-            server: Server::new(login),
+            server: DatabaseServer::new(login),
             name: options.name,
             queries: options.queries,
             limit: options.limit,
@@ -80,9 +88,9 @@ impl SqlServer {
     ///
     /// # Errors
     /// Fails if connecting or logging in fails.
-    pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), String> {
+    pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), ScrapeError> {
         let begun = Instant::now();
-        let plan = |_: &Connection| {
+        let plan = |_: &TdsConnection| {
             let queries = self.queries.0.iter().enumerate();
             let planned_queries = queries.map(|(part, query)| PlannedQuery {
                 part,
@@ -95,7 +103,7 @@ impl SqlServer {
         if !self.name.is_empty() {
             let labels = [("target", &*self.name)];
             let is_up = f64::from(u8::from(looked.is_ok()));
-            let mut page = Page::new(exposition);
+            let mut page = ExpositionWriter::new(exposition);
             page.gauge("up", "Whether the login succeeded.", &labels, is_up);
             let (name, help) = (
                 "scrape_duration_seconds",
@@ -106,14 +114,22 @@ impl SqlServer {
         let server = &self.server;
         let why = looked.as_ref().err();
         self.said.failed(&format!("{server:?}"), why);
-        let ((), answers) = looked.map_err(|why| format!("{server:?}: {why}"))?;
+        let ((), answers) = looked.map_err(|source| ScrapeError {
+            server: format!("{server:?}"),
+            source,
+        })?;
         for QueryResult {
             part, name, result, ..
         } in answers
         {
-            let written = result.and_then(|rows| self.queries.0[part].write(&rows, exposition));
-            self.said
-                .failed(&format!("{server:?} ({name})"), written.err().as_ref());
+            let name = format!("{server:?} ({name})");
+            match result {
+                Ok(rows) => {
+                    let written = self.queries.0[part].write(&rows, exposition);
+                    self.said.failed(&name, written.as_ref().err());
+                }
+                Err(error) => self.said.failed(&name, Some(&error)),
+            }
         }
         Ok(())
     }

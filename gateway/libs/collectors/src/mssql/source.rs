@@ -12,9 +12,36 @@ use crate::dial::decoded;
 /// The port of the default instance.
 const PORT: u16 = 1433;
 
+/// A connection string is invalid. The message follows the name of the argument, and never
+/// quotes the value, which can contain a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SourceError {
+    #[error("must begin with sqlserver://")]
+    Scheme,
+    #[error("has no host")]
+    NoHost,
+    #[error("has an invalid port")]
+    Port,
+    #[error(
+        "has an invalid encrypt value: expected true, false, disable or \
+                             strict"
+    )]
+    Encrypt,
+    #[error(
+        "sets authenticator, but only SQL Server authentication is supported, not \
+                     Windows authentication"
+    )]
+    Authenticator,
+    #[error(
+        "sets fedauth, but only SQL Server authentication is supported, not \
+                     Microsoft Entra"
+    )]
+    Fedauth,
+}
+
 /// A server's address and credentials.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Source {
+pub struct DataSource {
     pub(super) host: String,
     /// `None` if the port must be looked up by instance name.
     pub(super) port: Option<u16>,
@@ -25,7 +52,7 @@ pub struct Source {
     pub(super) application: String,
     pub(super) is_read_only: bool,
     /// The encryption mode.
-    pub encryption: Encryption,
+    pub encryption: EncryptionMode,
     /// Whether to skip verification of the server certificate.
     pub trusts_all: bool,
     /// Path to the CA certificates to verify the server with.
@@ -36,7 +63,7 @@ pub struct Source {
 
 /// The encryption mode of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encryption {
+pub enum EncryptionMode {
     /// Never use TLS.
     Never,
     /// Use TLS if the server supports it.
@@ -47,22 +74,22 @@ pub enum Encryption {
     Strict,
 }
 
-impl Source {
+impl DataSource {
     /// Parses a connection string.
     ///
     /// # Errors
     /// Returns a message that continues after the argument's name.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, SourceError> {
         let rest = text
             .strip_prefix("sqlserver://")
-            .ok_or("must begin with sqlserver://")?;
+            .ok_or(SourceError::Scheme)?;
         let (rest, parameters) = rest.split_once('?').unwrap_or((rest, ""));
         let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let (place, instance) = place.split_once('/').unwrap_or((place, ""));
         let (host, port) = match place.rsplit_once(':') {
             Some((host, port)) if !port.ends_with(']') => {
-                let port = port.parse().map_err(|_| "has an invalid port")?;
+                let port = port.parse().map_err(|_| SourceError::Port)?;
                 (host, Some(port))
             }
             _ => (place, None),
@@ -76,7 +103,7 @@ impl Source {
             password: Secret::new(decoded(password)),
             application: "corten".to_owned(),
             is_read_only: false,
-            encryption: Encryption::Preferred,
+            encryption: EncryptionMode::Preferred,
             trusts_all: true,
             certificate_file: String::new(),
             server_name: String::new(),
@@ -87,7 +114,7 @@ impl Source {
             source.set(&plain(name).to_lowercase(), plain(value))?;
         }
         if source.host.is_empty() {
-            return Err("has no host".to_owned());
+            return Err(SourceError::NoHost);
         }
         if source.port.is_none() && source.instance.is_empty() {
             source.port = Some(PORT);
@@ -104,30 +131,28 @@ impl Source {
     }
 
     /// Applies a parameter. Like the Go driver, this ignores unknown ones.
-    fn set(&mut self, name: &str, value: String) -> Result<(), String> {
+    fn set(&mut self, name: &str, value: String) -> Result<(), SourceError> {
         match name {
             "database" => self.database = value,
             "user id" => self.user = value,
             "password" => self.password = Secret::new(value),
             "port" => {
                 let port = value.parse();
-                self.port = Some(port.map_err(|_| "has an invalid port")?);
+                self.port = Some(port.map_err(|_| SourceError::Port)?);
             }
             "app name" => self.application = value,
             "applicationintent" => self.is_read_only = value.eq_ignore_ascii_case("readonly"),
             "encrypt" => {
                 self.encryption = match &*value.to_lowercase() {
-                    "disable" => Encryption::Never,
-                    "false" | "0" | "f" | "optional" | "no" => Encryption::Preferred,
-                    "true" | "1" | "t" | "mandatory" | "yes" => Encryption::Required,
-                    "strict" => Encryption::Strict,
+                    "disable" => EncryptionMode::Never,
+                    "false" | "0" | "f" | "optional" | "no" => EncryptionMode::Preferred,
+                    "true" | "1" | "t" | "mandatory" | "yes" => EncryptionMode::Required,
+                    "strict" => EncryptionMode::Strict,
                     _ => {
-                        let why = "has an invalid encrypt value: expected true, false, disable or \
-                             strict";
-                        return Err(why.to_owned());
+                        return Err(SourceError::Encrypt);
                     }
                 };
-                self.trusts_all &= self.encryption == Encryption::Preferred;
+                self.trusts_all &= self.encryption == EncryptionMode::Preferred;
             }
             "trustservercertificate" => {
                 self.trusts_all = matches!(&*value.to_lowercase(), "true" | "1" | "t");
@@ -135,14 +160,10 @@ impl Source {
             "certificate" => self.certificate_file = value,
             "hostnameincertificate" => self.server_name = value,
             "authenticator" if !value.is_empty() => {
-                let why = "sets authenticator, but only SQL Server authentication is supported, not \
-                     Windows authentication";
-                return Err(why.to_owned());
+                return Err(SourceError::Authenticator);
             }
             "fedauth" if !value.is_empty() => {
-                let why = "sets fedauth, but only SQL Server authentication is supported, not \
-                     Microsoft Entra";
-                return Err(why.to_owned());
+                return Err(SourceError::Fedauth);
             }
             _ => {}
         }
@@ -150,7 +171,7 @@ impl Source {
     }
 }
 
-impl fmt::Debug for Source {
+impl fmt::Debug for DataSource {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "SQL Server at {}", self.host)?;
         match (&*self.instance, self.port) {
@@ -167,20 +188,20 @@ mod tests {
     #[test]
     fn parses_connection_strings_like_go_driver() {
         let text = "sqlserver://me:p%40ss%2F@db:1500?database=shop&encrypt=true&App+Name=x";
-        let source = Source::parse(text).unwrap();
+        let source = DataSource::parse(text).unwrap();
         assert_eq!((&*source.host, source.port), ("db", Some(1500)));
         assert_eq!((&*source.user, source.password.expose()), ("me", "p@ss/"));
         assert_eq!((&*source.database, &*source.application), ("shop", "x"));
         assert_eq!(
             (source.encryption, source.trusts_all),
-            (Encryption::Required, false)
+            (EncryptionMode::Required, false)
         );
-        assert_eq!(Source::place(text), "db:1500");
+        assert_eq!(DataSource::place(text), "db:1500");
         assert_eq!(format!("{source:?}"), "SQL Server at db:1500");
 
-        let source = Source::parse("sqlserver://me@db").unwrap();
+        let source = DataSource::parse("sqlserver://me@db").unwrap();
         assert_eq!((source.port, source.trusts_all), (Some(1433), true));
-        let source = Source::parse("sqlserver://me@db/SECOND?encrypt=disable").unwrap();
+        let source = DataSource::parse("sqlserver://me@db/SECOND?encrypt=disable").unwrap();
         assert_eq!((source.port, &*source.instance), (None, "SECOND"));
         for wrong in [
             "server=db",
@@ -188,7 +209,7 @@ mod tests {
             "sqlserver://a:b",
             "sqlserver://a?authenticator=ntlm",
         ] {
-            assert!(Source::parse(wrong).is_err(), "{wrong}");
+            assert!(DataSource::parse(wrong).is_err(), "{wrong}");
         }
     }
 }

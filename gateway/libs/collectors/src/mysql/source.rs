@@ -34,27 +34,44 @@ const DRIVER_OPTIONS: [&str; 22] = [
     "writeTimeout",
 ];
 
+/// A data source name is invalid. The message follows the name of the argument, and never
+/// quotes the value, which can contain a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SourceError {
+    #[error("has no slash before the database: write user:password@tcp(host:3306)/")]
+    NoSlash,
+    #[error("has an invalid address: expected tcp(host:3306) or unix(/path/to/socket)")]
+    Address,
+    #[error(
+        "has an invalid tls value: expected true, false, skip-verify or \
+                         preferred"
+    )]
+    Tls,
+    #[error("has a percent-encoded sequence that is not valid UTF-8")]
+    Encoding,
+}
+
 /// A server's address and credentials.
 #[derive(Clone, Default, PartialEq)]
-pub struct Source {
+pub struct DataSource {
     user: String,
     password: String,
-    place: Endpoint,
+    place: ServerEndpoint,
     database: String,
-    pub(super) encryption: Encryption,
+    pub(super) encryption: EncryptionMode,
     sends_plain_password: bool,
     /// Session variables, with their values as SQL.
     settings: Vec<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Endpoint {
+enum ServerEndpoint {
     Tcp { host: String, port: u16 },
     Unix(String),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) enum Encryption {
+pub(super) enum EncryptionMode {
     #[default]
     Never,
     /// Use TLS if the server supports it, without verification.
@@ -64,7 +81,7 @@ pub(super) enum Encryption {
     Verified,
 }
 
-impl Default for Endpoint {
+impl Default for ServerEndpoint {
     fn default() -> Self {
         Self::Tcp {
             host: "127.0.0.1".to_owned(),
@@ -73,26 +90,24 @@ impl Default for Endpoint {
     }
 }
 
-impl Source {
+impl DataSource {
     /// Parses a data source name. An empty one means the local server.
     ///
     /// # Errors
     /// Returns a message that continues after the argument's name.
-    pub fn parse(name: &str) -> Result<Self, String> {
+    pub fn parse(name: &str) -> Result<Self, SourceError> {
         if name.is_empty() {
             return Ok(Self::default());
         }
         // Passwords and socket paths can contain slashes.
-        let (before, behind) = name
-            .rsplit_once('/')
-            .ok_or("has no slash before the database: write user:password@tcp(host:3306)/")?;
+        let (before, behind) = name.rsplit_once('/').ok_or(SourceError::NoSlash)?;
         let (login, place) = before.rsplit_once('@').unwrap_or(("", before));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let (database, parameters) = behind.split_once('?').unwrap_or((behind, ""));
         let mut source = Self {
             user: user.to_owned(),
             password: password.to_owned(),
-            place: Endpoint::parse(place)?,
+            place: ServerEndpoint::parse(place)?,
             database: decoded(database)?,
             ..Self::default()
         };
@@ -104,20 +119,16 @@ impl Source {
         Ok(source)
     }
 
-    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+    fn set(&mut self, name: &str, value: &str) -> Result<(), SourceError> {
         match name {
             "tls" => {
                 self.encryption = match value.to_lowercase().as_str() {
-                    "1" | "true" => Encryption::Verified,
-                    "0" | "false" | "" => Encryption::Never,
-                    "skip-verify" => Encryption::Unverified,
-                    "preferred" => Encryption::Preferred,
+                    "1" | "true" => EncryptionMode::Verified,
+                    "0" | "false" | "" => EncryptionMode::Never,
+                    "skip-verify" => EncryptionMode::Unverified,
+                    "preferred" => EncryptionMode::Preferred,
                     _ => {
-                        return Err(
-                            "has an invalid tls value: expected true, false, skip-verify or \
-                         preferred"
-                                .to_owned(),
-                        );
+                        return Err(SourceError::Tls);
                     }
                 };
             }
@@ -140,8 +151,8 @@ impl Source {
     /// The server's host, or `None` for a Unix socket.
     pub(crate) fn host(&self) -> Option<&str> {
         match &self.place {
-            Endpoint::Tcp { host, .. } => Some(host),
-            Endpoint::Unix(_) => None,
+            ServerEndpoint::Tcp { host, .. } => Some(host),
+            ServerEndpoint::Unix(_) => None,
         }
     }
 
@@ -161,13 +172,15 @@ impl Source {
                     .collect(),
             );
         match &self.place {
-            Endpoint::Unix(path) => return options.socket(Some(path)).into(),
-            Endpoint::Tcp { host, port } => options = options.ip_or_hostname(host).tcp_port(*port),
+            ServerEndpoint::Unix(path) => return options.socket(Some(path)).into(),
+            ServerEndpoint::Tcp { host, port } => {
+                options = options.ip_or_hostname(host).tcp_port(*port)
+            }
         }
         if is_encrypted {
             crate::dial::install_tls_provider();
             let tls = match self.encryption {
-                Encryption::Verified => {
+                EncryptionMode::Verified => {
                     let found = rustls_native_certs::load_native_certs().certs;
                     let found = found
                         .into_iter()
@@ -182,13 +195,14 @@ impl Source {
     }
 }
 
-impl Endpoint {
+impl ServerEndpoint {
     /// Parses `tcp(host:port)` or `unix(path)`. Omitted parts get their defaults.
-    fn parse(text: &str) -> Result<Self, String> {
-        const INVALID_DSN: &str =
-            "has an invalid address: expected tcp(host:3306) or unix(/path/to/socket)";
+    fn parse(text: &str) -> Result<Self, SourceError> {
         let (protocol, address) = match text.split_once('(') {
-            Some((protocol, rest)) => (protocol, rest.strip_suffix(')').ok_or(INVALID_DSN)?),
+            Some((protocol, rest)) => (
+                protocol,
+                rest.strip_suffix(')').ok_or(SourceError::Address)?,
+            ),
             None => (text, ""),
         };
         match protocol {
@@ -202,7 +216,7 @@ impl Endpoint {
                     .rsplit_once(':')
                     .filter(|(_, port)| !port.contains(']'))
                 {
-                    Some((host, port)) => (host, port.parse().map_err(|_| INVALID_DSN)?),
+                    Some((host, port)) => (host, port.parse().map_err(|_| SourceError::Address)?),
                     None => (address, 3306),
                 };
                 let host = host
@@ -211,12 +225,12 @@ impl Endpoint {
                     .to_owned();
                 Ok(Self::Tcp { host, port })
             }
-            _ => Err(INVALID_DSN.to_owned()),
+            _ => Err(SourceError::Address),
         }
     }
 }
 
-impl fmt::Display for Endpoint {
+impl fmt::Display for ServerEndpoint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp { host, port } if host.contains(':') => {
@@ -228,17 +242,17 @@ impl fmt::Display for Endpoint {
     }
 }
 
-impl fmt::Debug for Source {
+impl fmt::Debug for DataSource {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.instance())
     }
 }
 
-fn decoded(text: &str) -> Result<String, String> {
+fn decoded(text: &str) -> Result<String, SourceError> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded
         .map(|text| text.into_owned())
-        .map_err(|_| "has a percent-encoded sequence that is not valid UTF-8".to_owned())
+        .map_err(|_| SourceError::Encoding)
 }
 
 #[cfg(test)]
@@ -267,11 +281,16 @@ mod tests {
                 "unix(/run/mysqld/mysqld.sock)/",
             ),
         ] {
-            assert_eq!(Source::parse(name).unwrap().instance(), instance, "{name}");
+            assert_eq!(
+                DataSource::parse(name).unwrap().instance(),
+                instance,
+                "{name}"
+            );
         }
-        let source =
-            Source::parse("u:p/a:s@s@tcp(db)/?tls=skip-verify&time_zone=%27UTC%27&parseTime=true")
-                .unwrap();
+        let source = DataSource::parse(
+            "u:p/a:s@s@tcp(db)/?tls=skip-verify&time_zone=%27UTC%27&parseTime=true",
+        )
+        .unwrap();
         let options = source.options(true);
         assert_eq!(
             (options.user(), options.pass()),
@@ -289,7 +308,7 @@ mod tests {
             "user:secret@tcp(db:secret)/",
             "user:pass@tcp(db)/?tls=secret",
         ] {
-            let error = Source::parse(name).unwrap_err();
+            let error = DataSource::parse(name).unwrap_err().to_string();
             assert!(!error.contains("secret"), "{error}");
         }
     }

@@ -9,10 +9,10 @@ use std::{
 
 use syntax::SourceFile;
 
-use super::metric::{self, Metric};
+use super::metric::{self, FileError, MetricQuery};
 use crate::log_once::LogOnce;
 
-type Metrics = Vec<Arc<Metric>>;
+type Metrics = Vec<Arc<MetricQuery>>;
 
 static STANDARD: LazyLock<Metrics> = LazyLock::new(|| {
     let metrics = metric::from_toml(include_str!("standard.toml"));
@@ -21,22 +21,22 @@ static STANDARD: LazyLock<Metrics> = LazyLock::new(|| {
 
 /// The default and custom metrics files.
 #[derive(Debug)]
-pub(super) struct Files {
-    default: Option<File>,
-    custom: Vec<File>,
+pub(super) struct MetricsFiles {
+    default: Option<MetricsFile>,
+    custom: Vec<MetricsFile>,
 }
 
 #[derive(Debug)]
-struct File {
+struct MetricsFile {
     path: PathBuf,
     /// The last valid contents.
     last: Mutex<Option<(Vec<u8>, Metrics)>>,
     said: LogOnce,
 }
 
-impl Files {
+impl MetricsFiles {
     pub(super) fn new(default: Option<PathBuf>, custom: Vec<PathBuf>) -> Self {
-        let file = |path| File {
+        let file = |path| MetricsFile {
             path,
             last: Mutex::default(),
             said: LogOnce::default(),
@@ -66,11 +66,11 @@ impl Files {
     }
 }
 
-impl File {
+impl MetricsFile {
     async fn metrics(&self) -> Option<Metrics> {
         let read = tokio::fs::read(&self.path).await;
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let taken = read.map_err(|error| error.to_string()).and_then(|bytes| {
+        let taken = read.map_err(FileError::Read).and_then(|bytes| {
             if last.as_ref().is_none_or(|(known, _)| *known != bytes) {
                 let metrics = parse(&self.path, &bytes)?;
                 *last = Some((bytes, metrics));
@@ -83,7 +83,7 @@ impl File {
     }
 }
 
-fn parse(path: &Path, bytes: &[u8]) -> Result<Metrics, String> {
+fn parse(path: &Path, bytes: &[u8]) -> Result<Metrics, FileError> {
     let file = SourceFile::from_bytes("", bytes);
     let text = file.text().trim_start_matches('\u{feff}');
     if path.to_string_lossy().to_lowercase().ends_with("toml") {

@@ -9,14 +9,32 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::{source::Source, tls};
-use crate::sql::{self, Query, QueryError, Rows, Version};
+use super::{source::DataSource, tls};
+use crate::sql::{self, ConnectError, QueryError, ResultSet, SqlQuery, Version};
 
 /// Timeout for a cancel request.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Logging in failed.
+#[derive(Debug, thiserror::Error)]
+enum LoginError {
+    #[error(transparent)]
+    Source(#[from] super::SourceError),
+    #[error(transparent)]
+    Tls(#[from] tls::TlsError),
+    #[error("{}", describe_error(.0))]
+    Driver(#[source] Error),
+    /// Both the attempt with TLS and the one without it failed.
+    #[error("{}; without TLS: {}", describe_error(.first), describe_error(.second))]
+    Fallback {
+        first: Error,
+        #[source]
+        second: Error,
+    },
+}
+
 /// A connection. Dropping a query in progress cancels it on the server.
-pub(crate) struct Connection {
+pub(crate) struct PostgresConnection {
     client: Client,
     tls: MakeRustlsConnect,
     /// The result of `SELECT version()`.
@@ -24,15 +42,21 @@ pub(crate) struct Connection {
     pub version: Version,
 }
 
-impl sql::Connection for Connection {
-    type Source = Source;
+impl sql::SqlConnection for PostgresConnection {
+    type Source = DataSource;
 
-    async fn open(source: &Source, deadline: Instant) -> Result<Self, String> {
+    async fn open(source: &DataSource, deadline: Instant) -> Result<Self, ConnectError> {
         let opened = timeout_at(deadline, Self::log_in(source)).await;
-        opened.unwrap_or_else(|_| Err("timed out while connecting".to_owned()))
+        opened
+            .map_err(|_| ConnectError::Timeout)?
+            .map_err(ConnectError::failed)
     }
 
-    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
+    async fn query(
+        &mut self,
+        query: &SqlQuery,
+        deadline: Instant,
+    ) -> Result<ResultSet, QueryError> {
         if !query.is_foreign {
             return self.ending(deadline, self.rows(&query.sql)).await;
         }
@@ -58,8 +82,8 @@ impl sql::Connection for Connection {
     }
 }
 
-impl Connection {
-    async fn log_in(source: &Source) -> Result<Self, String> {
+impl PostgresConnection {
+    async fn log_in(source: &DataSource) -> Result<Self, LoginError> {
         let source = source.completed();
         let mut config = source.config(&|path| std::fs::read_to_string(path).ok())?;
         let tls = tls::connector(&source.tls())?;
@@ -68,15 +92,9 @@ impl Connection {
                 if config.get_ssl_mode() == SslMode::Prefer && may_be_tls_failure(&first) =>
             {
                 let plain = config.ssl_mode(SslMode::Disable).connect(tls.clone()).await;
-                plain.map_err(|second| {
-                    format!(
-                        "{}; without TLS: {}",
-                        describe_error(&first),
-                        describe_error(&second)
-                    )
-                })?
+                plain.map_err(|second| LoginError::Fallback { first, second })?
             }
-            result => result.map_err(|error| describe_error(&error))?,
+            result => result.map_err(LoginError::Driver)?,
         };
         // The task ends when the client is dropped. Its errors surface in queries.
         tokio::spawn(connection);
@@ -89,7 +107,7 @@ impl Connection {
         let rows = new
             .rows("SELECT version()")
             .await
-            .map_err(|error| describe_error(&error))?;
+            .map_err(LoginError::Driver)?;
         new.banner = rows
             .rows
             .into_iter()
@@ -101,8 +119,8 @@ impl Connection {
         Ok(new)
     }
 
-    async fn rows(&self, sql: &str) -> Result<Rows, Error> {
-        let mut rows = Rows::default();
+    async fn rows(&self, sql: &str) -> Result<ResultSet, Error> {
+        let mut rows = ResultSet::default();
         for message in self.client.simple_query(sql).await? {
             match message {
                 SimpleQueryMessage::RowDescription(columns) => {
@@ -126,7 +144,7 @@ impl Connection {
         deadline: Instant,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, QueryError> {
-        let mut running = Running {
+        let mut running = CancelGuard {
             cancel: Some((self.client.cancel_token(), self.tls.clone())),
         };
         let Ok(result) = timeout_at(deadline, work).await else {
@@ -141,11 +159,11 @@ impl Connection {
 }
 
 /// Cancels a query when dropped, which would otherwise keep running on the server.
-struct Running {
+struct CancelGuard {
     cancel: Option<(CancelToken, MakeRustlsConnect)>,
 }
 
-impl Drop for Running {
+impl Drop for CancelGuard {
     fn drop(&mut self) {
         let Some((token, tls)) = self.cancel.take() else {
             return;
@@ -272,8 +290,13 @@ mod tests {
                 reject(stream, length, "encrypted").await;
             }
         });
-        let source = Source::parse(&format!("postgres://u:p@{address}/db?sslmode={mode}")).unwrap();
-        Connection::log_in(&source).await.err().unwrap()
+        let source =
+            DataSource::parse(&format!("postgres://u:p@{address}/db?sslmode={mode}")).unwrap();
+        PostgresConnection::log_in(&source)
+            .await
+            .err()
+            .unwrap()
+            .to_string()
     }
 
     #[tokio::test]

@@ -11,22 +11,51 @@ use rustls::{
         verify_server_name,
     },
     crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature_with_raw_key},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
+    pki_types::{
+        CertificateDer, PrivateKeyDer, ServerName, UnixTime,
+        pem::{self, PemObject},
+    },
     server::ParsedCertificate,
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::source::Tls;
+use super::source::TlsParameters;
 use crate::x509;
 
+/// The TLS settings of a data source cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TlsError {
+    #[error(transparent)]
+    Versions(#[from] Error),
+    #[error("cannot read the {setting} {path}: {source}")]
+    Read {
+        setting: String,
+        path: String,
+        source: std::io::Error,
+    },
+    #[error("sslrootcert is not valid PEM: {0}")]
+    RootPem(#[source] pem::Error),
+    #[error("sslrootcert has an invalid certificate: {0}")]
+    RootCertificate(#[source] Error),
+    #[error("sslrootcert has no CA certificate: {0}")]
+    NoRoot(#[source] rustls::client::VerifierBuilderError),
+    #[error("sslcert needs an sslkey")]
+    NoKey,
+    #[error("sslcert is not valid PEM: {0}")]
+    CertificatePem(#[source] pem::Error),
+    #[error("sslkey is not valid PEM: {0}")]
+    KeyPem(#[source] pem::Error),
+    #[error("sslcert and sslkey are not a valid key pair: {0}")]
+    KeyPair(#[source] Error),
+}
+
 /// Builds the TLS connector. This reads the certificate files.
-pub(super) fn connector(tls: &Tls<'_>) -> Result<MakeRustlsConnect, String> {
+pub(super) fn connector(tls: &TlsParameters<'_>) -> Result<MakeRustlsConnect, TlsError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
+        .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier {
+        .with_custom_certificate_verifier(Arc::new(SslModeVerifier {
             trusted: trusted(tls, &provider)?,
             checks_name: tls.mode == "verify-full",
             provider: provider.clone(),
@@ -34,8 +63,7 @@ pub(super) fn connector(tls: &Tls<'_>) -> Result<MakeRustlsConnect, String> {
     let config = match identity(tls)? {
         None => builder.with_no_client_auth(),
         Some((certificates, key)) => builder.with_client_cert_resolver(
-            x509::client_identity(certificates, key, &provider)
-                .map_err(|error| format!("sslcert and sslkey are not a valid key pair: {error}"))?,
+            x509::client_identity(certificates, key, &provider).map_err(TlsError::KeyPair)?,
         ),
     };
     Ok(MakeRustlsConnect::new(config))
@@ -43,7 +71,7 @@ pub(super) fn connector(tls: &Tls<'_>) -> Result<MakeRustlsConnect, String> {
 
 /// The trusted CAs.
 #[derive(Debug)]
-struct Trusted {
+struct TrustedRoots {
     webpki: Arc<WebPkiServerVerifier>,
     /// The certificates in `sslrootcert`. They can include the server's self-signed certificate,
     /// which webpki would reject.
@@ -52,17 +80,19 @@ struct Trusted {
 
 /// Loads the trusted CAs, or returns `None` if the mode needs no verification. As in libpq, a root
 /// certificate that exists is used in every mode.
-fn trusted(tls: &Tls<'_>, provider: &Arc<CryptoProvider>) -> Result<Option<Trusted>, String> {
+fn trusted(
+    tls: &TlsParameters<'_>,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Option<TrustedRoots>, TlsError> {
     let mut roots = RootCertStore::empty();
     let mut named = Vec::new();
     match pem(tls, "sslrootcert", tls.authorities, "root.crt")? {
         Some(text) => {
             for certificate in CertificateDer::pem_slice_iter(&text) {
-                let certificate = certificate
-                    .map_err(|error| format!("sslrootcert is not valid PEM: {error}"))?;
+                let certificate = certificate.map_err(TlsError::RootPem)?;
                 roots
                     .add(certificate.clone())
-                    .map_err(|error| format!("sslrootcert has an invalid certificate: {error}"))?;
+                    .map_err(TlsError::RootCertificate)?;
                 named.push(certificate);
             }
         }
@@ -73,34 +103,31 @@ fn trusted(tls: &Tls<'_>, provider: &Arc<CryptoProvider>) -> Result<Option<Trust
         None => return Ok(None),
     }
     let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-    let webpki = webpki
-        .build()
-        .map_err(|error| format!("sslrootcert has no CA certificate: {error}"))?;
-    Ok(Some(Trusted { webpki, named }))
+    let webpki = webpki.build().map_err(TlsError::NoRoot)?;
+    Ok(Some(TrustedRoots { webpki, named }))
 }
 
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-fn identity(tls: &Tls<'_>) -> Result<Option<Identity>, String> {
+fn identity(tls: &TlsParameters<'_>) -> Result<Option<Identity>, TlsError> {
     let Some(certificates) = pem(tls, "sslcert", tls.certificate, "postgresql.crt")? else {
         return Ok(None);
     };
-    let key = pem(tls, "sslkey", tls.key, "postgresql.key")?.ok_or("sslcert needs an sslkey")?;
+    let key = pem(tls, "sslkey", tls.key, "postgresql.key")?.ok_or(TlsError::NoKey)?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&certificates).collect();
     Ok(Some((
-        certificates.map_err(|error| format!("sslcert is not valid PEM: {error}"))?,
-        PrivateKeyDer::from_pem_slice(&key)
-            .map_err(|error| format!("sslkey is not valid PEM: {error}"))?,
+        certificates.map_err(TlsError::CertificatePem)?,
+        PrivateKeyDer::from_pem_slice(&key).map_err(TlsError::KeyPem)?,
     )))
 }
 
 /// Reads the PEM data of a parameter, or libpq's default file if it is not set.
 fn pem(
-    tls: &Tls<'_>,
+    tls: &TlsParameters<'_>,
     name: &str,
     given: Option<&str>,
     usual: &str,
-) -> Result<Option<Vec<u8>>, String> {
+) -> Result<Option<Vec<u8>>, TlsError> {
     let path = match given {
         Some("system") => return Ok(None),
         Some(text) if tls.is_inline => return Ok(Some(text.as_bytes().to_vec())),
@@ -111,19 +138,22 @@ fn pem(
         }
     };
     let read = std::fs::read(&path);
-    read.map(Some)
-        .map_err(|error| format!("cannot read the {name} {}: {error}", path.display()))
+    read.map(Some).map_err(|source| TlsError::Read {
+        setting: name.to_owned(),
+        path: path.display().to_string(),
+        source,
+    })
 }
 
 /// Verifies the server as far as `sslmode` requires.
 #[derive(Debug)]
-struct Verifier {
-    trusted: Option<Trusted>,
+struct SslModeVerifier {
+    trusted: Option<TrustedRoots>,
     checks_name: bool,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for SslModeVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,

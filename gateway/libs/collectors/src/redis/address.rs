@@ -7,9 +7,37 @@ use percent_encoding::percent_decode_str;
 /// The default port.
 const PORT: &str = "6379";
 
+/// A password file cannot be used. The parser's error is omitted, because it can quote a password.
+#[derive(Debug, thiserror::Error)]
+pub enum PasswordError {
+    #[error("cannot read passwords from {path}: {source}")]
+    Read {
+        path: String,
+        source: std::io::Error,
+    },
+    #[error("{0} is not a JSON object that maps addresses to passwords")]
+    NotMap(String),
+}
+
+/// A Redis address is invalid. The message follows the name of the argument.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    #[error("must name a server, such as localhost:6379")]
+    Empty,
+    #[error(
+        "has the unsupported scheme {0:?}: expected redis, rediss, valkey, \
+                     valkeys, tcp or unix"
+    )]
+    Scheme(String),
+    #[error("has a path that is not a database number, such as /1")]
+    Database,
+    #[error("has the invalid port {0:?}")]
+    Port(String),
+}
+
 /// A server address: `redis://user:password@host:port/database` or a shorter form.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Address {
+pub struct RedisAddress {
     scheme: String,
     /// `host:port`, or the path of a Unix socket.
     place: String,
@@ -23,15 +51,15 @@ pub struct Address {
     scrape: String,
 }
 
-impl Address {
+impl RedisAddress {
     /// Parses an address.
     ///
     /// # Errors
     /// Returns a message that never contains the password.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, AddressError> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
         if rest.is_empty() {
-            return Err("must name a server, such as localhost:6379".to_owned());
+            return Err(AddressError::Empty);
         }
         let mut address = Self {
             scheme: match scheme {
@@ -50,11 +78,7 @@ impl Address {
             return Ok(address);
         }
         if !["redis", "rediss", "tcp"].contains(&&*address.scheme) {
-            let why = format!(
-                "has the unsupported scheme {scheme:?}: expected redis, rediss, valkey, \
-                     valkeys, tcp or unix"
-            );
-            return Err(why);
+            return Err(AddressError::Scheme(scheme.to_owned()));
         }
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (account, host) = authority.rsplit_once('@').unwrap_or(("", authority));
@@ -69,8 +93,7 @@ impl Address {
         let path = path.split('?').next().unwrap_or_default();
         if !path.is_empty() {
             let database = path.parse().ok().filter(|database| *database >= 0);
-            address.database =
-                database.ok_or("has a path that is not a database number, such as /1")?;
+            address.database = database.ok_or(AddressError::Database)?;
         }
         let (name, port) = match host.rsplit_once(':') {
             // An IPv6 address is either in brackets or has no port.
@@ -89,7 +112,7 @@ impl Address {
         };
         let port = if port.is_empty() { PORT } else { port };
         if port.parse::<u16>().is_err() {
-            return Err(format!("has the invalid port {port:?}"));
+            return Err(AddressError::Port(port.to_owned()));
         }
         address.place = format!("{name}:{port}");
         let before = text.len() - rest.len();
@@ -113,13 +136,13 @@ impl Address {
 }
 
 /// The address as written, without credentials.
-impl fmt::Display for Address {
+impl fmt::Display for RedisAddress {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.scrape)
     }
 }
 
-impl fmt::Debug for Address {
+impl fmt::Debug for RedisAddress {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, formatter)
     }
@@ -127,7 +150,7 @@ impl fmt::Debug for Address {
 
 /// The source of the password, if the address has none.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub enum Password {
+pub enum PasswordSource {
     /// No password.
     #[default]
     None,
@@ -140,7 +163,7 @@ pub enum Password {
     Map(PathBuf, String),
 }
 
-impl fmt::Debug for Password {
+impl fmt::Debug for PasswordSource {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Password")
     }
@@ -151,24 +174,23 @@ impl fmt::Debug for Password {
 /// # Errors
 /// Fails if a password file is unreadable or invalid.
 pub fn account(
-    address: &Address,
+    address: &RedisAddress,
     user: &str,
-    password: &Password,
-) -> Result<Option<(String, String)>, String> {
+    password: &PasswordSource,
+) -> Result<Option<(String, String)>, PasswordError> {
     let read = |path: &PathBuf| {
-        std::fs::read_to_string(path)
-            .map_err(|error| format!("cannot read passwords from {}: {error}", path.display()))
+        std::fs::read_to_string(path).map_err(|source| PasswordError::Read {
+            path: path.display().to_string(),
+            source,
+        })
     };
     let given = match password {
-        Password::None => String::new(),
-        Password::Text(text) => text.clone(),
-        Password::File(path) => read(path)?.trim().to_owned(),
-        Password::Map(path, otherwise) => {
-            let passwords: HashMap<String, String> =
-                serde_json::from_str(&read(path)?).map_err(|_| {
-                    let path = path.display();
-                    format!("{path} is not a JSON object that maps addresses to passwords")
-                })?;
+        PasswordSource::None => String::new(),
+        PasswordSource::Text(text) => text.clone(),
+        PasswordSource::File(path) => read(path)?.trim().to_owned(),
+        PasswordSource::Map(path, otherwise) => {
+            let passwords: HashMap<String, String> = serde_json::from_str(&read(path)?)
+                .map_err(|_| PasswordError::NotMap(path.display().to_string()))?;
             let key = address.key(user);
             passwords.get(&key).unwrap_or(otherwise).clone()
         }
@@ -186,7 +208,7 @@ pub fn account(
     Ok((!password.is_empty()).then_some((user, password)))
 }
 
-impl Address {
+impl RedisAddress {
     /// The key of this address in a password map.
     fn key(&self, user: &str) -> String {
         let scrape = match self.scrape.split_once("://") {
@@ -230,7 +252,7 @@ mod tests {
                 "unix:///run/redis.sock",
             ),
         ] {
-            let address = Address::parse(text).unwrap();
+            let address = RedisAddress::parse(text).unwrap();
             assert_eq!(
                 (address.place(), address.database(), &*address.to_string()),
                 (place, database, scrape)
@@ -242,7 +264,7 @@ mod tests {
             ("redis://me:secret@cache:port", "invalid port \"port\""),
             ("redis://me:secret@cache/first", "not a database number"),
         ] {
-            let error = Address::parse(text).unwrap_err();
+            let error = RedisAddress::parse(text).unwrap_err().to_string();
             assert!(error.contains(why) && !error.contains("secret"), "{error}");
         }
     }
@@ -254,9 +276,12 @@ mod tests {
         std::fs::write(&file, "from file\n").unwrap();
         let passwords = r#"{"redis://cache:1": "a", "redis://me@cache:1": "b"}"#;
         std::fs::write(&map, passwords).unwrap();
-        let (file, map) = (Password::File(file), Password::Map(map, "else".to_owned()));
-        let text = Password::Text("given".to_owned());
-        let none = Password::None;
+        let (file, map) = (
+            PasswordSource::File(file),
+            PasswordSource::Map(map, "else".to_owned()),
+        );
+        let text = PasswordSource::Text("given".to_owned());
+        let none = PasswordSource::None;
         for (address, user, password, expected) in [
             ("cache:1", "", &none, None),
             ("cache:1", "me", &text, Some(("me", "given"))),
@@ -270,12 +295,14 @@ mod tests {
             ("redis://cache:1", "me", &map, Some(("me", "b"))),
             ("cache:2", "", &map, Some(("", "else"))),
         ] {
-            let found = account(&Address::parse(address).unwrap(), user, password).unwrap();
+            let found = account(&RedisAddress::parse(address).unwrap(), user, password).unwrap();
             let expected = expected.map(|(user, pw)| (user.to_owned(), pw.to_owned()));
             assert_eq!(found, expected, "{address} {user}");
         }
-        let gone = Password::File("/nowhere/password".into());
-        let error = account(&Address::parse("a").unwrap(), "", &gone).unwrap_err();
+        let gone = PasswordSource::File("/nowhere/password".into());
+        let error = account(&RedisAddress::parse("a").unwrap(), "", &gone)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("/nowhere/password"), "{error}");
     }
 }

@@ -15,23 +15,42 @@ use futures::{StreamExt, stream};
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
-pub use self::config::{Compile, Config};
+pub use self::client::{AddressError, DeviceError};
+pub use self::config::{Compile, ConfigError, SnmpConfig};
 use self::{
-    auth::Auth,
+    auth::AuthConfig,
     client::DeviceAddress,
-    config::{Module, Requests},
+    config::{SnmpModule, WalkParams},
     samples::SeenSeries,
-    scrape::Scraped,
+    scrape::ScrapedModule,
 };
-use crate::{files::count, page::Page};
+use crate::{files::count, page::ExpositionWriter};
 
 /// Where to get modules that are not built in.
 const MORE_MODULES: &str = "the snmp.yml of https://github.com/prometheus/snmp_exporter/releases";
 
+/// A request is invalid, or none of its modules could be scraped.
+#[derive(Debug, thiserror::Error)]
+pub enum ScrapeError {
+    #[error(transparent)]
+    Address(#[from] AddressError),
+    #[error("unknown auth {name:?}: expected one of {known}")]
+    UnknownAuth { name: String, known: String },
+    #[error(
+        "unknown module {name:?}: expected one of {known}. For more modules, set \
+                 config_file to {MORE_MODULES}"
+    )]
+    UnknownModule { name: String, known: String },
+    #[error("module {name}: {source}")]
+    Module { name: String, source: DeviceError },
+    #[error("{}", crate::join_errors(.0))]
+    AllFailed(Vec<Self>),
+}
+
 /// Scrapes SNMP devices.
 #[derive(Debug)]
-pub struct Snmp {
-    config: Config,
+pub struct SnmpCollector {
+    config: SnmpConfig,
     concurrency: usize,
     /// Caches discovered SNMPv3 engines to avoid a discovery on every scrape.
     engines: Arc<EngineCache>,
@@ -39,7 +58,7 @@ pub struct Snmp {
 
 /// The device to scrape and the modules to use.
 #[derive(Clone, Debug, Default)]
-pub struct Request {
+pub struct ScrapeRequest {
     /// The address: `host`, `host:port` or `tcp://host:port`.
     pub device: String,
     /// Names of modules.
@@ -49,12 +68,12 @@ pub struct Request {
     /// Overrides the context name of the credentials.
     pub context: Option<String>,
     /// Overrides the request settings of the modules.
-    pub settings: Settings,
+    pub settings: ScrapeSettings,
 }
 
 /// Optional per-device request settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings {
+pub struct ScrapeSettings {
     /// Number of objects per GETBULK request.
     pub max_repetitions: Option<u32>,
     /// Number of retries per request.
@@ -65,19 +84,19 @@ pub struct Settings {
     pub takes_any_source: bool,
 }
 
-impl Config {
+impl SnmpConfig {
     /// Returns the built-in modules, with credentials for the community `public`.
     ///
     /// # Errors
     /// If the embedded file is invalid, which a test rules out.
-    pub fn built_in(compile: Compile) -> Result<Self, String> {
+    pub fn built_in(compile: Compile) -> Result<Self, ConfigError> {
         Self::parse(include_str!("modules.yml"), compile)
     }
 }
 
-impl Snmp {
+impl SnmpCollector {
     /// Creates the collector. Up to `concurrency` modules are scraped at once per device.
-    pub fn new(config: Config, concurrency: usize) -> Self {
+    pub fn new(config: SnmpConfig, concurrency: usize) -> Self {
         Self {
             config,
             concurrency: concurrency.max(1),
@@ -92,16 +111,16 @@ impl Snmp {
     /// metrics are omitted and their `snmp_scrape_success` is 0.
     pub async fn collect(
         &self,
-        request: &Request,
+        request: &ScrapeRequest,
         exposition: &mut Exposition,
-    ) -> Result<(), String> {
+    ) -> Result<(), ScrapeError> {
         let place = DeviceAddress::parse(&request.device)?;
         let auth = self.auth(&request.auth)?;
         let modules = request
             .modules
             .iter()
             .map(|name| Ok((name, self.module(name)?)));
-        let modules = modules.collect::<Result<Vec<_>, String>>()?;
+        let modules = modules.collect::<Result<Vec<_>, ScrapeError>>()?;
         let scrapes = modules.iter().map(|(name, module)| {
             let requests = module.requests.with(&request.settings);
             let (place, context) = (&place, request.context.as_deref());
@@ -115,7 +134,7 @@ impl Snmp {
             }
         });
         let mut scrapes = stream::iter(scrapes.collect::<Vec<_>>()).buffered(self.concurrency);
-        let mut page = Page::new(exposition);
+        let mut page = ExpositionWriter::new(exposition);
         let mut written = SeenSeries::default();
         let (mut faults, mut is_answered) = (Vec::new(), false);
         while let Some((name, module, begun, scraped)) = scrapes.next().await {
@@ -129,48 +148,52 @@ impl Snmp {
                     module.write_metrics(&scraped.objects, &mut written, &mut page);
                     scraped.write_metrics(begun, &labels, &mut page);
                 }
-                Err(why) => faults.push(format!("module {name}: {why}")),
+                Err(why) => faults.push(ScrapeError::Module {
+                    name: name.clone(),
+                    source: why,
+                }),
             }
         }
-        let why = faults.join("; ");
-        match is_answered {
-            false => Err(why),
-            true if why.is_empty() => Ok(()),
-            true => {
-                tracing::warn!(
-                    device = request.device,
-                    "failed to scrape some modules: {why}"
-                );
-                Ok(())
-            }
+        if !is_answered {
+            return Err(ScrapeError::AllFailed(faults));
         }
+        if !faults.is_empty() {
+            let why = crate::join_errors(&faults);
+            tracing::warn!(
+                device = request.device,
+                "failed to scrape some modules: {why}"
+            );
+        }
+        Ok(())
     }
 
-    fn auth(&self, name: &str) -> Result<&Auth, String> {
+    fn auth(&self, name: &str) -> Result<&AuthConfig, ScrapeError> {
         let known = || self.config.auths().collect::<Vec<_>>().join(", ");
         let found = self.config.auths.get(name);
         found
             .map(|auth| &**auth)
-            .ok_or_else(|| format!("unknown auth {name:?}: expected one of {}", known()))
+            .ok_or_else(|| ScrapeError::UnknownAuth {
+                name: name.to_owned(),
+                known: known(),
+            })
     }
 
-    fn module(&self, name: &str) -> Result<&Module, String> {
+    fn module(&self, name: &str) -> Result<&SnmpModule, ScrapeError> {
         let known = || self.config.modules().collect::<Vec<_>>().join(", ");
         let found = self.config.modules.get(name);
-        found.map(|module| &**module).ok_or_else(|| {
-            format!(
-                "unknown module {name:?}: expected one of {}. For more modules, set \
-                 config_file to {MORE_MODULES}",
-                known()
-            )
-        })
+        found
+            .map(|module| &**module)
+            .ok_or_else(|| ScrapeError::UnknownModule {
+                name: name.to_owned(),
+                known: known(),
+            })
     }
 
     /// Validates the address, modules and credentials of a request.
     ///
     /// # Errors
     /// Reports the first unknown name and lists the known ones.
-    pub fn check(&self, request: &Request) -> Result<(), String> {
+    pub fn check(&self, request: &ScrapeRequest) -> Result<(), ScrapeError> {
         DeviceAddress::parse(&request.device)?;
         self.auth(&request.auth)?;
         let mut modules = request.modules.iter();
@@ -178,8 +201,8 @@ impl Snmp {
     }
 }
 
-impl Requests {
-    fn with(&self, settings: &Settings) -> Self {
+impl WalkParams {
+    fn with(&self, settings: &ScrapeSettings) -> Self {
         Self {
             max_repetitions: settings.max_repetitions.unwrap_or(self.max_repetitions),
             retries: settings.retries.unwrap_or(self.retries),
@@ -190,8 +213,8 @@ impl Requests {
     }
 }
 
-impl Scraped {
-    fn write_metrics(&self, begun: Instant, labels: &[(&str, &str)], page: &mut Page) {
+impl ScrapedModule {
+    fn write_metrics(&self, begun: Instant, labels: &[(&str, &str)], page: &mut ExpositionWriter) {
         for (name, help, value) in [
             (
                 "snmp_scrape_walk_duration_seconds",

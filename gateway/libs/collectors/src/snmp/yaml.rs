@@ -1,36 +1,43 @@
 //! Reads values from YAML and reports the path of invalid ones. Errors never include values,
 //! because a misplaced password would leak.
 
-use std::{collections::BTreeMap, str::FromStr, time::Duration};
+use std::{collections::BTreeMap, fmt::Display, str::FromStr, time::Duration};
 
 use syntax::{parse_duration, value::Value};
 
+use super::ConfigError;
+
 /// A value and its path, such as `modules.if_mib.walk[0]`.
-pub(super) struct Node<'a> {
+pub(super) struct YamlNode<'a> {
     value: &'a Value,
     place: String,
 }
 
 static NULL: Value = Value::Null;
 
-impl<'a> Node<'a> {
+impl<'a> YamlNode<'a> {
     pub(super) fn new(value: &'a Value) -> Self {
         let place = String::new();
         Self { value, place }
     }
 
     fn inner(&self, value: &'a Value, place: &str) -> Self {
-        let place = match self.place.is_empty() {
-            true => place.to_owned(),
-            false if place.starts_with('[') => format!("{}{place}", self.place),
-            false => format!("{}.{place}", self.place),
+        let place = if self.place.is_empty() {
+            place.to_owned()
+        } else if place.starts_with('[') {
+            format!("{}{place}", self.place)
+        } else {
+            format!("{}.{place}", self.place)
         };
         Self { value, place }
     }
 
-    /// Builds an error message prefixed with the path.
-    pub(super) fn invalid(&self, why: impl AsRef<str>) -> String {
-        format!("{} {}", self.place, why.as_ref())
+    /// Returns an error that names the path of this node.
+    pub(super) fn invalid(&self, reason: impl Display) -> ConfigError {
+        ConfigError::Invalid {
+            path: self.place.clone(),
+            reason: reason.to_string(),
+        }
     }
 
     /// Whether the value is null or missing.
@@ -39,7 +46,7 @@ impl<'a> Node<'a> {
     }
 
     /// Returns the fields of a map, rejecting any that are not in `known`.
-    pub(super) fn fields(&self, known: &[&str]) -> Result<Fields<'_, 'a>, String> {
+    pub(super) fn fields(&self, known: &[&str]) -> Result<YamlFields<'_, 'a>, ConfigError> {
         let all = self.entries()?;
         if let Some((name, _)) = all.iter().find(|(name, _)| !known.contains(&&**name)) {
             return Err(self.invalid(format!(
@@ -47,11 +54,11 @@ impl<'a> Node<'a> {
                 known.join(", ")
             )));
         }
-        Ok(Fields { of: self })
+        Ok(YamlFields { of: self })
     }
 
     /// Returns the entries of a map with arbitrary keys.
-    pub(super) fn entries(&self) -> Result<Vec<(String, Self)>, String> {
+    pub(super) fn entries(&self) -> Result<Vec<(String, Self)>, ConfigError> {
         match self.value {
             Value::Null => Ok(Vec::new()),
             Value::Object(object) => Ok(object
@@ -62,7 +69,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    pub(super) fn list(&self) -> Result<Vec<Self>, String> {
+    pub(super) fn list(&self) -> Result<Vec<Self>, ConfigError> {
         match self.value {
             Value::Null => Ok(Vec::new()),
             Value::Array(values) => {
@@ -76,7 +83,7 @@ impl<'a> Node<'a> {
     }
 
     /// Returns a scalar as written, or an empty string for null.
-    pub(super) fn text(&self) -> Result<String, String> {
+    pub(super) fn text(&self) -> Result<String, ConfigError> {
         match self.value {
             Value::Null => Ok(String::new()),
             Value::String(text) => Ok(text.to_string()),
@@ -84,12 +91,12 @@ impl<'a> Node<'a> {
         }
     }
 
-    pub(super) fn texts(&self) -> Result<Vec<String>, String> {
+    pub(super) fn strings(&self) -> Result<Vec<String>, ConfigError> {
         self.list()?.iter().map(Self::text).collect()
     }
 
     /// Parses a scalar, or returns `usual` if it is absent.
-    pub(super) fn parse<T: FromStr>(&self, what: &str, default: T) -> Result<T, String> {
+    pub(super) fn parse<T: FromStr>(&self, what: &str, default: T) -> Result<T, ConfigError> {
         if self.is_absent() {
             return Ok(default);
         }
@@ -97,7 +104,7 @@ impl<'a> Node<'a> {
         parsed.map_err(|_| self.invalid(format!("must be {what}")))
     }
 
-    pub(super) fn duration(&self, default: Duration) -> Result<Duration, String> {
+    pub(super) fn duration(&self, default: Duration) -> Result<Duration, ConfigError> {
         if self.is_absent() {
             return Ok(default);
         }
@@ -106,7 +113,7 @@ impl<'a> Node<'a> {
     }
 
     /// Parses a map from integers to names.
-    pub(super) fn enumeration(&self) -> Result<BTreeMap<i64, String>, String> {
+    pub(super) fn enumeration(&self) -> Result<BTreeMap<i64, String>, ConfigError> {
         let entries = self.entries()?.into_iter();
         let named = entries.map(|(number, name)| {
             let number = number.parse();
@@ -118,13 +125,13 @@ impl<'a> Node<'a> {
 }
 
 /// The fields of a map.
-pub(super) struct Fields<'n, 'a> {
-    of: &'n Node<'a>,
+pub(super) struct YamlFields<'n, 'a> {
+    of: &'n YamlNode<'a>,
 }
 
-impl<'a> Fields<'_, 'a> {
+impl<'a> YamlFields<'_, 'a> {
     /// A field, which may be absent.
-    pub(super) fn get(&self, name: &str) -> Node<'a> {
+    pub(super) fn get(&self, name: &str) -> YamlNode<'a> {
         let value = match self.of.value {
             Value::Object(object) => object.get(name).unwrap_or(&NULL),
             _ => &NULL,

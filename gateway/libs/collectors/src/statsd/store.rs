@@ -9,11 +9,11 @@ use protos::prometheus::MetricKind;
 use tokio::time::Instant;
 
 use super::{
-    line::{Event, Kind, sanitize_name},
-    mapping::{Aggregation, Mapped},
-    quantiles::Quantiles,
+    line::{EventKind, StatsdEvent, sanitize_name},
+    mapping::{MappedMetric, ObserverAggregation},
+    quantiles::SlidingQuantiles,
 };
-use crate::page::{Page, number_label};
+use crate::page::{ExpositionWriter, number_label};
 
 /// Maximum number of series, so that a client that sends IDs as tags cannot exhaust memory.
 const SERIES_MAX: usize = 500_000;
@@ -25,33 +25,33 @@ type Labels = BTreeMap<String, String>;
 
 /// All metrics, by name.
 #[derive(Debug, Default)]
-pub(super) struct Store {
-    families: HashMap<String, Family>,
+pub(super) struct MetricStore {
+    families: HashMap<String, StoredFamily>,
     series: usize,
     /// Incremented whenever the mappings are replaced.
     generation: u64,
 }
 
 #[derive(Debug)]
-struct Family {
+struct StoredFamily {
     /// The generation of the family's last event.
     generation: u64,
     kind: MetricKind,
     help: String,
     /// The distinct sets of label names seen so far.
     forms: BTreeSet<Vec<String>>,
-    series: HashMap<Labels, Series>,
+    series: HashMap<Labels, StoredSeries>,
 }
 
 #[derive(Debug)]
-struct Series {
-    value: Value,
+struct StoredSeries {
+    value: SeriesValue,
     /// When the series expires, or `None` without a TTL.
     until: Option<Instant>,
 }
 
 #[derive(Debug)]
-enum Value {
+enum SeriesValue {
     Number(f64),
     Histogram {
         bounds: Vec<f64>,
@@ -61,7 +61,7 @@ enum Value {
     },
     Summary {
         targets: Vec<(f64, f64)>,
-        quantiles: Quantiles,
+        quantiles: SlidingQuantiles,
         count: u64,
         sum: f64,
     },
@@ -76,7 +76,7 @@ pub(super) enum StoreError {
     Full,
 }
 
-impl Store {
+impl MetricStore {
     /// Allows existing metrics to change their type after the mappings were replaced.
     pub(super) fn next_generation(&mut self) {
         self.generation += 1;
@@ -85,8 +85,8 @@ impl Store {
     /// Applies an event. Returns whether its set of label names is new for the metric.
     pub(super) fn add(
         &mut self,
-        event: Event,
-        mapped: Mapped,
+        event: StatsdEvent,
+        mapped: MappedMetric,
         now: Instant,
     ) -> Result<bool, StoreError> {
         let name = sanitize_name(&mapped.name);
@@ -97,7 +97,7 @@ impl Store {
             }
         }
         let kind = kind_of(event.kind, &mapped.shape);
-        let is_other = |family: &Family| family.kind != kind;
+        let is_other = |family: &StoredFamily| family.kind != kind;
         if let Some(family) = self.families.get(&name).filter(|family| is_other(family))
             && family.generation < self.generation
         {
@@ -117,7 +117,7 @@ impl Store {
                 return Err(StoreError::Full);
             }
         }
-        let family = self.families.entry(name).or_insert_with(|| Family {
+        let family = self.families.entry(name).or_insert_with(|| StoredFamily {
             generation: self.generation,
             kind,
             help: match &*mapped.help {
@@ -129,11 +129,11 @@ impl Store {
         });
         family.generation = self.generation;
         let is_new = family.forms.insert(labels.keys().cloned().collect());
-        let fresh = || Value::new(kind, &mapped.shape, now);
+        let fresh = || SeriesValue::new(kind, &mapped.shape, now);
         let series = family.series.entry(labels).or_insert_with(|| {
             self.series += 1;
             let (value, until) = (fresh(), None);
-            Series { value, until }
+            StoredSeries { value, until }
         });
         if series.until.is_some_and(|until| until < now) || !series.value.fits(&mapped.shape) {
             series.value = fresh();
@@ -168,14 +168,14 @@ impl Store {
     fn forget(&mut self, now: Instant) {
         self.families.retain(|_, family| {
             let before = family.series.len();
-            let is_young = |series: &Series| series.until.is_none_or(|until| until >= now);
+            let is_young = |series: &StoredSeries| series.until.is_none_or(|until| until >= now);
             family.series.retain(|_, series| is_young(series));
             self.series -= before - family.series.len();
             !family.series.is_empty()
         });
     }
 
-    pub(super) fn write(&mut self, now: Instant, page: &mut Page) {
+    pub(super) fn write(&mut self, now: Instant, page: &mut ExpositionWriter) {
         self.forget(now);
         for (name, family) in &mut self.families {
             for (labels, series) in &mut family.series {
@@ -191,30 +191,32 @@ impl Store {
     }
 }
 
-fn kind_of(kind: Kind, shape: &Aggregation) -> MetricKind {
+fn kind_of(kind: EventKind, shape: &ObserverAggregation) -> MetricKind {
     match (kind, shape) {
-        (Kind::Counter, _) => MetricKind::Counter,
-        (Kind::Gauge | Kind::Change, _) => MetricKind::Gauge,
-        (Kind::Observer, Aggregation::Histogram(_)) => MetricKind::Histogram,
-        (Kind::Observer, Aggregation::Summary { .. }) => MetricKind::Summary,
+        (EventKind::Counter, _) => MetricKind::Counter,
+        (EventKind::Gauge | EventKind::Change, _) => MetricKind::Gauge,
+        (EventKind::Observer, ObserverAggregation::Histogram(_)) => MetricKind::Histogram,
+        (EventKind::Observer, ObserverAggregation::Summary { .. }) => MetricKind::Summary,
     }
 }
 
-impl Value {
-    fn new(kind: MetricKind, shape: &Aggregation, now: Instant) -> Self {
+impl SeriesValue {
+    fn new(kind: MetricKind, shape: &ObserverAggregation, now: Instant) -> Self {
         match shape {
-            Aggregation::Histogram(bounds) if kind == MetricKind::Histogram => Self::Histogram {
-                counts: vec![0; bounds.len() + 1],
-                bounds: bounds.clone(),
-                sum: 0.0,
-            },
-            Aggregation::Summary {
+            ObserverAggregation::Histogram(bounds) if kind == MetricKind::Histogram => {
+                Self::Histogram {
+                    counts: vec![0; bounds.len() + 1],
+                    bounds: bounds.clone(),
+                    sum: 0.0,
+                }
+            }
+            ObserverAggregation::Summary {
                 quantiles,
                 age,
                 steps,
             } if kind == MetricKind::Summary => Self::Summary {
                 targets: quantiles.clone(),
-                quantiles: Quantiles::new(*age, *steps, now),
+                quantiles: SlidingQuantiles::new(*age, *steps, now),
                 count: 0,
                 sum: 0.0,
             },
@@ -223,19 +225,21 @@ impl Value {
     }
 
     /// Whether the buckets or quantiles match `shape`.
-    fn fits(&self, shape: &Aggregation) -> bool {
+    fn fits(&self, shape: &ObserverAggregation) -> bool {
         match (self, shape) {
-            (Self::Histogram { bounds, .. }, Aggregation::Histogram(wanted)) => bounds == wanted,
-            (Self::Summary { targets, .. }, Aggregation::Summary { quantiles, .. }) => {
+            (Self::Histogram { bounds, .. }, ObserverAggregation::Histogram(wanted)) => {
+                bounds == wanted
+            }
+            (Self::Summary { targets, .. }, ObserverAggregation::Summary { quantiles, .. }) => {
                 targets == quantiles
             }
             _ => true,
         }
     }
 
-    fn add(&mut self, kind: Kind, value: f64, times: u64, now: Instant) {
+    fn add(&mut self, kind: EventKind, value: f64, times: u64, now: Instant) {
         match self {
-            Self::Number(number) if kind == Kind::Gauge => *number = value,
+            Self::Number(number) if kind == EventKind::Gauge => *number = value,
             Self::Number(number) => *number += value,
             Self::Histogram {
                 bounds,

@@ -6,10 +6,10 @@ use std::{
 };
 
 use super::{
-    CollectError, Unix,
-    netlink::{Netlink, attribute, records, u32_at, unsigned},
+    CollectError, UnixCollector,
+    netlink::{NetlinkSocket, attribute, records, u32_at, unsigned},
 };
-use crate::{files::count, page::Page};
+use crate::{files::count, page::ExpositionWriter};
 
 const RTM_GETROUTE: u16 = 26;
 const RTMSG_LEN: usize = 12;
@@ -24,7 +24,7 @@ const RTA_MULTIPATH: u16 = 9;
 
 /// A route via one of its next hops.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Route {
+struct RouteEntry {
     link: u32,
     source: Option<IpAddr>,
     destination: Option<(IpAddr, u8)>,
@@ -34,8 +34,8 @@ struct Route {
     weight: Option<u16>,
 }
 
-pub(super) fn routes(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
-    let netlink = Netlink::route()?;
+pub(super) fn routes(_: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+    let netlink = NetlinkSocket::route()?;
     write_metrics(
         page,
         &netlink.links()?,
@@ -44,8 +44,8 @@ pub(super) fn routes(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Ok(())
 }
 
-fn write_metrics(page: &mut Page, links: &BTreeMap<u32, String>, messages: &[Vec<u8>]) {
-    let device = |route: &Route| links.get(&route.link).map_or("", String::as_str);
+fn write_metrics(page: &mut ExpositionWriter, links: &BTreeMap<u32, String>, messages: &[Vec<u8>]) {
+    let device = |route: &RouteEntry| links.get(&route.link).map_or("", String::as_str);
     let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
     // There is no table label, so a route in several tables yields one series.
     let mut distinct = BTreeSet::new();
@@ -90,7 +90,7 @@ fn label(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
-fn parse(message: &[u8]) -> Option<Vec<Route>> {
+fn parse(message: &[u8]) -> Option<Vec<RouteEntry>> {
     let (header, attributes) = message.split_first_chunk::<RTMSG_LEN>()?;
     let [_, bits, _, _, _, origin, _, RTN_UNICAST, ..] = *header else {
         return None;
@@ -99,7 +99,7 @@ fn parse(message: &[u8]) -> Option<Vec<Route>> {
         0 => None,
         bits => Some((address(attributes, RTA_DST)?, bits)),
     };
-    let route = Route {
+    let route = RouteEntry {
         link: attribute(attributes, RTA_OIF)
             .and_then(|link| u32_at(link, 0))
             .unwrap_or_default(),
@@ -114,7 +114,7 @@ fn parse(message: &[u8]) -> Option<Vec<Route>> {
         return Some(vec![route]);
     };
     let over = |hop: &[u8]| {
-        Some(Route {
+        Some(RouteEntry {
             link: u32_at(hop, 4)?,
             gateway: address(hop.get(RTNEXTHOP_LEN..)?, RTA_GATEWAY),
             weight: Some(u16::from(*hop.get(3)?) + 1),

@@ -13,11 +13,12 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use url::{Position, Url};
 
-use super::{CollectError, Unix, block_on};
+use super::{CollectError, UnixCollector, block_on};
 use crate::{
+    BoxError,
     dial::{Dialer, LIMIT},
     files::number,
-    page::Page,
+    page::ExpositionWriter,
 };
 
 const CALL: &str = "<?xml version=\"1.0\"?><methodCall><methodName>supervisor.getAllProcessInfo</methodName>\
@@ -29,9 +30,22 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// The states in which a process exists: starting, running and stopping.
 const UP: [f64; 3] = [10.0, 20.0, 40.0];
 
+/// The URL of supervisord is invalid, or its dialer cannot be created.
+#[derive(Debug, thiserror::Error)]
+pub enum SupervisorError {
+    #[error("invalid url: {0}")]
+    Url(#[source] url::ParseError),
+    #[error("url must begin with http://, https:// or unix:///")]
+    Scheme,
+    #[error(transparent)]
+    Credentials(#[from] http::header::InvalidHeaderValue),
+    #[error(transparent)]
+    Dialer(BoxError),
+}
+
 /// A client for supervisord's XML-RPC endpoint.
 #[derive(Clone, Debug)]
-pub struct Supervisor {
+pub struct SupervisorClient {
     dialer: Dialer,
     /// `host:port` or a socket path.
     place: String,
@@ -39,7 +53,7 @@ pub struct Supervisor {
     authorization: Option<HeaderValue>,
 }
 
-impl Supervisor {
+impl SupervisorClient {
     /// Creates a client for a URL such as `http://host:9001/RPC2` (or `https`) or
     /// `unix:///run/supervisor.sock`. `dialer` receives whether connections need TLS.
     ///
@@ -47,9 +61,9 @@ impl Supervisor {
     /// If the URL is invalid. The message omits the URL, which may contain a password.
     pub fn new(
         url: &str,
-        dialer: impl FnOnce(bool) -> Result<Dialer, String>,
-    ) -> Result<Self, String> {
-        let url = Url::parse(url).map_err(|error| format!("invalid url: {error}"))?;
+        dialer: impl FnOnce(bool) -> Result<Dialer, BoxError>,
+    ) -> Result<Self, SupervisorError> {
+        let url = Url::parse(url).map_err(SupervisorError::Url)?;
         let decoded = |text| percent_decode_str(text).decode_utf8_lossy();
         let (place, target) = match (url.scheme(), url.host_str(), url.port_or_known_default()) {
             ("http" | "https", Some(host), Some(port)) => (
@@ -59,7 +73,7 @@ impl Supervisor {
             ("unix", ..) if url.path().starts_with('/') => {
                 (decoded(url.path()).into_owned(), "/RPC2")
             }
-            _ => return Err("url must begin with http://, https:// or unix:///".to_owned()),
+            _ => return Err(SupervisorError::Scheme),
         };
         let mut authorization = None;
         if !url.username().is_empty() {
@@ -69,12 +83,10 @@ impl Supervisor {
                 decoded(url.password().unwrap_or_default())
             );
             let value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(login)));
-            authorization
-                .insert(value.map_err(|error| error.to_string())?)
-                .set_sensitive(true);
+            authorization.insert(value?).set_sensitive(true);
         }
         Ok(Self {
-            dialer: dialer(url.scheme() == "https")?,
+            dialer: dialer(url.scheme() == "https").map_err(SupervisorError::Dialer)?,
             place,
             target: target.to_owned(),
             authorization,
@@ -100,7 +112,7 @@ impl Supervisor {
             .dialer
             .dial(&self.place, LIMIT)
             .await
-            .map_err(CollectError::Failed)?;
+            .map_err(CollectError::failed)?;
         let broken = |error: hyper::Error| CollectError::at(&self.place, &error);
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
@@ -131,56 +143,56 @@ impl Supervisor {
 
 /// The subset of an XML-RPC response used here: an array of structs, or a fault struct.
 #[derive(Deserialize)]
-struct Response {
-    params: Option<Params>,
-    fault: Option<Holder<Struct>>,
+struct XmlRpcResponse {
+    params: Option<XmlRpcParams>,
+    fault: Option<XmlRpcParam<XmlRpcStruct>>,
 }
 
 #[derive(Deserialize)]
-struct Params {
-    param: Holder<Array>,
+struct XmlRpcParams {
+    param: XmlRpcParam<XmlRpcArray>,
 }
 
 #[derive(Deserialize)]
-struct Holder<T> {
+struct XmlRpcParam<T> {
     value: T,
 }
 
 #[derive(Deserialize)]
-struct Array {
-    array: Data,
+struct XmlRpcArray {
+    array: XmlRpcData,
 }
 
 #[derive(Deserialize)]
-struct Data {
-    data: Values,
+struct XmlRpcData {
+    data: XmlRpcValues,
 }
 
 #[derive(Deserialize)]
-struct Values {
+struct XmlRpcValues {
     #[serde(default)]
-    value: Vec<Struct>,
+    value: Vec<XmlRpcStruct>,
 }
 
 #[derive(Deserialize)]
-struct Struct {
-    r#struct: Members,
+struct XmlRpcStruct {
+    r#struct: XmlRpcMembers,
 }
 
 #[derive(Deserialize)]
-struct Members {
+struct XmlRpcMembers {
     #[serde(default)]
-    member: Vec<Member>,
+    member: Vec<XmlRpcMember>,
 }
 
 #[derive(Deserialize)]
-struct Member {
+struct XmlRpcMember {
     name: String,
-    value: Scalar,
+    value: XmlRpcScalar,
 }
 
 #[derive(Deserialize)]
-struct Scalar {
+struct XmlRpcScalar {
     /// A value without a type is a string.
     #[serde(
         default,
@@ -192,7 +204,7 @@ struct Scalar {
     text: String,
 }
 
-impl Struct {
+impl XmlRpcStruct {
     fn get(&self, name: &str) -> &str {
         let member = self
             .r#struct
@@ -203,7 +215,10 @@ impl Struct {
     }
 }
 
-pub(super) fn supervisord(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+pub(super) fn supervisord(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let supervisor = unix
         .options
         .supervisor
@@ -212,8 +227,8 @@ pub(super) fn supervisord(unix: &Unix, page: &mut Page) -> Result<(), CollectErr
     write_metrics(page, &block_on(supervisor.fetch_processes())?)
 }
 
-fn write_metrics(page: &mut Page, answer: &[u8]) -> Result<(), CollectError> {
-    let response: Response = quick_xml::de::from_reader(answer)
+fn write_metrics(page: &mut ExpositionWriter, answer: &[u8]) -> Result<(), CollectError> {
+    let response: XmlRpcResponse = quick_xml::de::from_reader(answer)
         .map_err(|error| CollectError::at("invalid response", &error))?;
     let Some(params) = response.params else {
         let why = response
@@ -277,7 +292,7 @@ mod tests {
 
     /// A mock server that returns `body` to authenticated requests and 401 to others. Without a
     /// body it hangs.
-    fn supervisor(url: &str, body: Option<String>) -> Supervisor {
+    fn supervisor(url: &str, body: Option<String>) -> SupervisorClient {
         let dialer = Dialer::new(move |_| {
             let ((client, mut server), body) = (duplex(1 << 16), body.clone());
             tokio::spawn(async move {
@@ -303,7 +318,7 @@ mod tests {
             });
             Box::pin(async { Ok(Box::new(client) as Stream) })
         });
-        Supervisor::new(url, |_| Ok(dialer)).unwrap()
+        SupervisorClient::new(url, |_| Ok(dialer)).unwrap()
     }
 
     fn process(name: &str, state: u8, status: i8) -> String {
@@ -363,8 +378,9 @@ mod tests {
         );
         for url in ["u:secret@host", "http://u:secret@host:port/"] {
             assert!(
-                !Supervisor::new(url, |_| Ok(silent.dialer.clone()))
+                !SupervisorClient::new(url, |_| Ok(silent.dialer.clone()))
                     .unwrap_err()
+                    .to_string()
                     .contains("secret")
             );
         }

@@ -5,15 +5,16 @@ mod maps;
 mod xpath;
 
 use super::{
-    Argument, Function, Inputs, Kind, Parameter, converter, literal_text, optional, required,
+    CompiledArgument, FunctionInputs, FunctionParameter, OttlFunction, ParameterKind, converter,
+    literal_text, optional, required,
 };
 use crate::EvalError;
-use document::{Document, Kind as Node, ROOT};
-use xpath::{Match, XPath};
+use document::{NodeKind as Node, ROOT, XmlDocument};
+use xpath::{XPath, XPathMatch};
 
-const TARGET: Parameter = required("target", Kind::Text);
+const TARGET: FunctionParameter = required("target", ParameterKind::Text);
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     converter("ParseXML", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
         maps::whole(&text).map_err(EvalError::new)
@@ -23,7 +24,7 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "GetXML",
-        &[TARGET, required("xpath", Kind::WrittenText)],
+        &[TARGET, required("xpath", ParameterKind::WrittenText)],
         |inputs| {
             if inputs.text(0)?.is_empty() {
                 return Ok("".into());
@@ -32,8 +33,8 @@ pub(super) const TABLE: &[Function] = &[
             let mut out = String::new();
             for found in inputs.ready::<XPath>(1)?.find(&document) {
                 match found {
-                    Match::Attribute(..) => document::escape(&mut out, found.text(&document)),
-                    Match::Node(node) => match &document.node(node).kind {
+                    XPathMatch::Attribute(..) => document::escape(&mut out, found.text(&document)),
+                    XPathMatch::Node(node) => match &document.node(node).kind {
                         Node::Element { .. } | Node::Text(_) => document.write(node, &mut out),
                         Node::Data(text) => document::escape(&mut out, text),
                         _ => {}
@@ -46,7 +47,7 @@ pub(super) const TABLE: &[Function] = &[
     .checked(|arguments, _| read_path(arguments, "")),
     converter(
         "RemoveXML",
-        &[TARGET, required("xpath", Kind::WrittenText)],
+        &[TARGET, required("xpath", ParameterKind::WrittenText)],
         |inputs| {
             if inputs.text(0)?.is_empty() {
                 return Ok("".into());
@@ -55,9 +56,9 @@ pub(super) const TABLE: &[Function] = &[
             let mut nodes = Vec::new();
             for found in inputs.ready::<XPath>(1)?.find(&document) {
                 match found {
-                    Match::Attribute(node, name) => document.remove_attribute(node, &name),
-                    Match::Node(ROOT) => {}
-                    Match::Node(node) => nodes.push(node),
+                    XPathMatch::Attribute(node, name) => document.remove_attribute(node, &name),
+                    XPathMatch::Node(ROOT) => {}
+                    XPathMatch::Node(node) => nodes.push(node),
                 }
             }
             document.detach(&nodes);
@@ -69,19 +70,19 @@ pub(super) const TABLE: &[Function] = &[
         "InsertXML",
         &[
             TARGET,
-            required("xpath", Kind::WrittenText),
-            required("sub_document", Kind::Text),
+            required("xpath", ParameterKind::WrittenText),
+            required("sub_document", ParameterKind::Text),
         ],
         |inputs| {
             if inputs.text(0)?.is_empty() {
                 return Ok("".into());
             }
             let mut document = document(inputs)?;
-            let inserted = Document::new(&inputs.text(2)?).map_err(EvalError::new)?;
+            let inserted = XmlDocument::new(&inputs.text(2)?).map_err(EvalError::new)?;
             // The inserted nodes can have only one parent, so only the first match receives them.
             let mut places = inputs.ready::<XPath>(1)?.find(&document).into_iter();
             match places.next() {
-                Some(Match::Node(node)) if document.node(node).can_hold() => {
+                Some(XPathMatch::Node(node)) if document.node(node).can_hold() => {
                     document.graft(node, &inserted);
                     Ok(document.text().into())
                 }
@@ -93,11 +94,11 @@ pub(super) const TABLE: &[Function] = &[
     .checked(|arguments, _| read_path(arguments, "")),
     converter(
         "ConvertAttributesToElementsXML",
-        &[TARGET, optional("xpath", Kind::WrittenText)],
+        &[TARGET, optional("xpath", ParameterKind::WrittenText)],
         |inputs| {
             let mut document = document(inputs)?;
             for found in inputs.ready::<XPath>(1)?.find(&document) {
-                if let Match::Attribute(node, name) = &found {
+                if let XPathMatch::Attribute(node, name) = &found {
                     let text = found.text(&document).to_owned();
                     document.remove_attribute(*node, name);
                     let element = document.add(*node, Node::element(name));
@@ -112,16 +113,16 @@ pub(super) const TABLE: &[Function] = &[
         "ConvertTextToElementsXML",
         &[
             TARGET,
-            optional("xpath", Kind::WrittenText),
-            optional("element_name", Kind::WrittenText),
+            optional("xpath", ParameterKind::WrittenText),
+            optional("element_name", ParameterKind::WrittenText),
         ],
         |inputs| {
             let mut document = document(inputs)?;
             let name = inputs.text_or(2, "")?;
             let name = if name.is_empty() { "value" } else { &*name };
             for found in inputs.ready::<XPath>(1)?.find(&document) {
-                if let Match::Node(node) = found {
-                    wrap_texts(&mut document, node, name);
+                if let XPathMatch::Node(node) = found {
+                    wrap_text_nodes(&mut document, node, name);
                 }
             }
             Ok(document.text().into())
@@ -131,19 +132,19 @@ pub(super) const TABLE: &[Function] = &[
 ];
 
 /// Compiles the XPath argument, or `default` if it is absent.
-fn read_path(arguments: &mut [Argument], default: &str) -> Result<(), String> {
+fn read_path(arguments: &mut [CompiledArgument], default: &str) -> Result<(), String> {
     let given = literal_text(arguments, 1).filter(|path| !path.is_empty());
-    arguments[1] = Argument::ready(XPath::new(given.unwrap_or(default))?);
+    arguments[1] = CompiledArgument::ready(XPath::new(given.unwrap_or(default))?);
     Ok(())
 }
 
-fn document(inputs: Inputs<'_>) -> Result<Document, EvalError> {
-    let document = Document::new(&inputs.text(0)?);
+fn document(inputs: FunctionInputs<'_>) -> Result<XmlDocument, EvalError> {
+    let document = XmlDocument::new(&inputs.text(0)?);
     document.map_err(|error| EvalError::new(format!("parse xml: {error}")))
 }
 
 /// Wraps each text node that has siblings in an element.
-fn wrap_texts(document: &mut Document, top: usize, name: &str) {
+fn wrap_text_nodes(document: &mut XmlDocument, top: usize, name: &str) {
     let mut open = vec![top];
     while let Some(node) = open.pop() {
         let children = document.node(node).children.clone();

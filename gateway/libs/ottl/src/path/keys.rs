@@ -2,14 +2,14 @@
 
 use std::borrow::Cow;
 
-use super::Key;
-use crate::eval::Scope;
-use crate::value::Map;
+use super::PathKey;
+use crate::eval::EvalScope;
+use crate::value::OrderedMap;
 use crate::{EvalError, Value};
 
 /// An evaluated key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Selection<'v> {
+pub(crate) enum EvaluatedKey<'v> {
     Text(Cow<'v, str>),
     Index(i64),
 }
@@ -17,14 +17,17 @@ pub(crate) enum Selection<'v> {
 /// Maximum length of a list that is created by assigning to an index.
 const LIST_FILLED_MAX: i64 = 10_000;
 
-impl Key {
-    pub(crate) fn selection<'v>(&'v self, scope: Scope<'v>) -> Result<Selection<'v>, EvalError> {
+impl PathKey {
+    pub(crate) fn selection<'v>(
+        &'v self,
+        scope: EvalScope<'v>,
+    ) -> Result<EvaluatedKey<'v>, EvalError> {
         Ok(match self {
-            Self::Text(text) => Selection::Text(text.into()),
-            Self::Index(index) => Selection::Index(*index),
+            Self::Text(text) => EvaluatedKey::Text(text.into()),
+            Self::Index(index) => EvaluatedKey::Index(*index),
             Self::Value(value) => match value.get(scope)? {
-                Value::Text(text) => Selection::Text(text),
-                Value::Int(index) => Selection::Index(index),
+                Value::Text(text) => EvaluatedKey::Text(text),
+                Value::Int(index) => EvaluatedKey::Index(index),
                 other => {
                     let kind = other.type_name();
                     return Err(EvalError::new(format!(
@@ -36,10 +39,10 @@ impl Key {
     }
 
     /// Evaluates the key as a map key.
-    pub(crate) fn name<'v>(&'v self, scope: Scope<'v>) -> Result<Cow<'v, str>, EvalError> {
+    pub(crate) fn name<'v>(&'v self, scope: EvalScope<'v>) -> Result<Cow<'v, str>, EvalError> {
         match self.selection(scope)? {
-            Selection::Text(text) => Ok(text),
-            Selection::Index(index) => Err(EvalError::new(format!(
+            EvaluatedKey::Text(text) => Ok(text),
+            EvaluatedKey::Index(index) => Err(EvalError::new(format!(
                 "cannot get map value: key {index} is not a string"
             ))),
         }
@@ -69,13 +72,13 @@ fn index_of(index: i64, length: usize) -> Result<usize, EvalError> {
 /// Indexes a value. A missing map key yields nil, or an error if `is_strict`.
 pub(crate) fn pick<'v>(
     mut value: Value<'v>,
-    keys: &'v [Key],
-    scope: Scope<'v>,
+    keys: &'v [PathKey],
+    scope: EvalScope<'v>,
     is_strict: bool,
 ) -> Result<Value<'v>, EvalError> {
     for key in keys {
         value = match (value, key.selection(scope)?) {
-            (Value::Map(Map(entries)), Selection::Text(key)) => {
+            (Value::Map(OrderedMap(entries)), EvaluatedKey::Text(key)) => {
                 let mut entries = entries.into_iter();
                 match entries.find(|(found, _)| *found == key) {
                     Some((_, value)) => value,
@@ -83,11 +86,11 @@ pub(crate) fn pick<'v>(
                     None => return Ok(Value::Nil),
                 }
             }
-            (Value::List(mut values), Selection::Index(index)) => {
+            (Value::List(mut values), EvaluatedKey::Index(index)) => {
                 let index = index_of(index, values.len())?;
                 values.swap_remove(index)
             }
-            (Value::Bytes(bytes), Selection::Index(index)) => {
+            (Value::Bytes(bytes), EvaluatedKey::Index(index)) => {
                 Value::Int(bytes[index_of(index, bytes.len())?].into())
             }
             (value, key) => return Err(cannot(&value, &key)),
@@ -96,10 +99,10 @@ pub(crate) fn pick<'v>(
     Ok(value)
 }
 
-fn cannot(value: &Value<'_>, key: &Selection<'_>) -> EvalError {
+fn cannot(value: &Value<'_>, key: &EvaluatedKey<'_>) -> EvalError {
     let kind = match key {
-        Selection::Text(_) => "string",
-        Selection::Index(_) => "int",
+        EvaluatedKey::Text(_) => "string",
+        EvaluatedKey::Index(_) => "int",
     };
     let value = value_type(value);
     EvalError::new(format!("type {value} does not support {kind} indexing"))
@@ -108,23 +111,23 @@ fn cannot(value: &Value<'_>, key: &Selection<'_>) -> EvalError {
 /// Assigns to a nested element, creating missing maps and lists.
 pub(crate) fn put(
     mut value: &mut Value<'static>,
-    keys: &[Selection<'_>],
+    keys: &[EvaluatedKey<'_>],
     new: Value<'static>,
 ) -> Result<(), EvalError> {
     for key in keys {
         if matches!(value, Value::Nil) {
             *value = match key {
-                Selection::Text(_) => Value::Map(Map::default()),
-                Selection::Index(index) if (0..LIST_FILLED_MAX).contains(index) => {
+                EvaluatedKey::Text(_) => Value::Map(OrderedMap::default()),
+                EvaluatedKey::Index(index) if (0..LIST_FILLED_MAX).contains(index) => {
                     Value::List(vec![Value::Nil; *index as usize + 1])
                 }
-                Selection::Index(index) => {
+                EvaluatedKey::Index(index) => {
                     return Err(EvalError::new(format!("index {index} out of bounds")));
                 }
             };
         }
         value = match (value, key) {
-            (Value::Map(map), Selection::Text(key)) => {
+            (Value::Map(map), EvaluatedKey::Text(key)) => {
                 if map.get(key).is_none() {
                     map.set(key.clone().into_owned(), Value::Nil);
                 }
@@ -134,7 +137,7 @@ pub(crate) fn put(
                     None => return Ok(()),
                 }
             }
-            (Value::List(values), Selection::Index(index)) => {
+            (Value::List(values), EvaluatedKey::Index(index)) => {
                 let index = index_of(*index, values.len())?;
                 &mut values[index]
             }

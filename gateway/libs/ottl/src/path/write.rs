@@ -4,25 +4,25 @@ use std::borrow::Cow;
 
 use protos::{MetricKind, write};
 
-use super::keys::{Selection, put, value_type};
+use super::keys::{EvaluatedKey, put, value_type};
 use super::read::{KINDS, point_field, points_name};
-use super::{FieldRef, FieldType, Key, Path, PointField, table, tracestate};
+use super::{FieldRef, FieldType, PathKey, PointField, ResolvedPath, table, tracestate};
 use crate::EvalError;
 use crate::coerce::{double, int};
-use crate::context::Context;
-use crate::eval::Scope;
+use crate::context::EvalContext;
+use crate::eval::EvalScope;
 use crate::lexer::unhex;
-use crate::record::{Entry, Record};
-use crate::value::{Id, Map, Value};
+use crate::record::{EncodedAttribute, EncodedRecord};
+use crate::value::{IdKind, OrderedMap, Value};
 
-impl Path {
+impl ResolvedPath {
     /// Sets the value.
     ///
     /// # Errors
     /// Fails if the value has the wrong type or the path is read-only.
     pub(crate) fn set(
         &self,
-        context: &mut Context<'_>,
+        context: &mut EvalContext<'_>,
         value: &Value<'_>,
     ) -> Result<(), EvalError> {
         let place = &self.place;
@@ -31,7 +31,7 @@ impl Path {
         };
         let mut encoded = std::mem::take(&mut context.memory);
         encoded.clear();
-        let scope = Scope::of(context);
+        let scope = EvalScope::of(context);
         let number = match place.form {
             FieldType::Attributes => Some(place.number),
             FieldType::Point(_) => {
@@ -42,14 +42,14 @@ impl Path {
         };
         if let Some(number) = number {
             let name = match first {
-                Key::Text(name) => Cow::Borrowed(&**name),
+                PathKey::Text(name) => Cow::Borrowed(&**name),
                 other => Cow::Owned(other.name(scope)?.into_owned()),
             };
             if rest.is_empty() {
                 value.encode(&mut encoded)?;
             } else {
                 let keys = rest.iter().map(|key| key.selection(scope));
-                let keys: Vec<Selection<'_>> = keys.collect::<Result<_, _>>()?;
+                let keys: Vec<EvaluatedKey<'_>> = keys.collect::<Result<_, _>>()?;
                 let old = context.frame(place.frame).attribute(number, &name);
                 let mut whole = old.map_or(Value::Nil, Value::decode).into_owned();
                 put(&mut whole, &keys, value.clone().into_owned())?;
@@ -82,7 +82,7 @@ impl Path {
                     return Err(EvalError::new(message));
                 }
                 let keys = self.keys.iter().map(|key| key.selection(scope));
-                let keys: Vec<Selection<'_>> = keys.collect::<Result<_, _>>()?;
+                let keys: Vec<EvaluatedKey<'_>> = keys.collect::<Result<_, _>>()?;
                 put(&mut old, &keys, value.clone().into_owned())?;
                 place.write(context, &old)
             }
@@ -91,10 +91,10 @@ impl Path {
     }
 }
 
-impl Path {
+impl ResolvedPath {
     /// Copies the value of `from` without decoding it. Returns false, and does nothing, unless both
     /// paths are attributes or bodies and `from` has a value.
-    pub(crate) fn copy(&self, from: &Self, context: &mut Context<'_>) -> bool {
+    pub(crate) fn copy(&self, from: &Self, context: &mut EvalContext<'_>) -> bool {
         let places = (from.encoded_target(context), self.encoded_target(context));
         let (Some((source, source_key)), Some((number, key))) = places else {
             return false;
@@ -130,7 +130,7 @@ impl Path {
         match (self.place.form, &*self.keys) {
             (
                 FieldType::Attributes | FieldType::Point(PointField::Attributes),
-                [Key::Text(key)],
+                [PathKey::Text(key)],
             ) => Some(key),
             _ => None,
         }
@@ -139,8 +139,8 @@ impl Path {
     /// Sets the attribute at this path from its pre-encoded form.
     pub(crate) fn set_entry(
         &self,
-        context: &mut Context<'_>,
-        entry: &Entry,
+        context: &mut EvalContext<'_>,
+        entry: &EncodedAttribute,
     ) -> Result<(), EvalError> {
         let number = match self.place.form {
             FieldType::Point(_) => context.kind.ok_or_else(no_point)?.attributes(),
@@ -152,11 +152,11 @@ impl Path {
 
     /// The field number, and the attribute key if any, under which the value is stored as an
     /// `AnyValue`.
-    fn encoded_target(&self, context: &Context<'_>) -> Option<(u32, Option<&str>)> {
+    fn encoded_target(&self, context: &EvalContext<'_>) -> Option<(u32, Option<&str>)> {
         match (self.place.form, &*self.keys) {
             (FieldType::Body, []) => Some((self.place.number, None)),
-            (FieldType::Attributes, [Key::Text(key)]) => Some((self.place.number, Some(key))),
-            (FieldType::Point(_), [Key::Text(key)]) => {
+            (FieldType::Attributes, [PathKey::Text(key)]) => Some((self.place.number, Some(key))),
+            (FieldType::Point(_), [PathKey::Text(key)]) => {
                 Some((context.kind?.attributes(), Some(key)))
             }
             _ => None,
@@ -165,7 +165,7 @@ impl Path {
 }
 
 impl FieldRef {
-    fn write(&self, context: &mut Context<'_>, value: &Value<'_>) -> Result<(), EvalError> {
+    fn write(&self, context: &mut EvalContext<'_>, value: &Value<'_>) -> Result<(), EvalError> {
         let kind = context.kind;
         let number = self.number;
         let record = context.frame_mut(self.frame);
@@ -191,11 +191,11 @@ impl FieldRef {
                 other => return Err(expected("time.Time", other)),
             },
             FieldType::TraceId => match value {
-                Value::Id(Id::Trace(id)) => set_id(record, number, id),
+                Value::Id(IdKind::Trace(id)) => set_id(record, number, id),
                 other => return Err(expected("pcommon.TraceID", other)),
             },
             FieldType::SpanId => match value {
-                Value::Id(Id::Span(id)) => set_id(record, number, id),
+                Value::Id(IdKind::Span(id)) => set_id(record, number, id),
                 other => return Err(expected("pcommon.SpanID", other)),
             },
             FieldType::TraceIdText => set_id(record, number, &parse_id(value, 16, "trace")?),
@@ -275,7 +275,7 @@ impl FieldRef {
             }
             FieldType::Cache => {
                 context.cache = match value {
-                    Value::Nil => Map::default(),
+                    Value::Nil => OrderedMap::default(),
                     Value::Map(map) => map.clone().into_owned(),
                     other => return Err(no_map(other)),
                 };
@@ -314,7 +314,7 @@ fn text<'v>(value: &'v Value<'_>) -> Result<&'v str, EvalError> {
 }
 
 /// An all-zero ID clears the field.
-fn set_id(record: &mut Record<'_>, number: u32, id: &[u8]) {
+fn set_id(record: &mut EncodedRecord<'_>, number: u32, id: &[u8]) {
     let is_empty = id.iter().all(|byte| *byte == 0);
     record.set_bytes(number, if is_empty { &[] } else { id });
 }
@@ -327,12 +327,12 @@ fn parse_id(value: &Value<'_>, length: usize, kind: &str) -> Result<Vec<u8>, Eva
 }
 
 fn set_attributes(
-    record: &mut Record<'_>,
+    record: &mut EncodedRecord<'_>,
     number: u32,
     value: &Value<'_>,
 ) -> Result<(), EvalError> {
-    let empty = Map::default();
-    let Map(entries) = match value {
+    let empty = OrderedMap::default();
+    let OrderedMap(entries) = match value {
         Value::Nil => &empty,
         Value::Map(map) => map,
         other => return Err(no_map(other)),
@@ -349,7 +349,7 @@ fn set_attributes(
 }
 
 fn set_messages(
-    record: &mut Record<'_>,
+    record: &mut EncodedRecord<'_>,
     number: u32,
     name: &'static str,
     value: &Value<'_>,
@@ -363,8 +363,12 @@ fn set_messages(
 }
 
 /// Edits a nested message.
-fn change(record: &mut Record<'_>, number: u32, change: impl FnOnce(&mut Record<'_>)) {
-    let mut inner = Record::new(Cow::Owned(record.bytes(number).to_vec()));
+fn change(
+    record: &mut EncodedRecord<'_>,
+    number: u32,
+    change: impl FnOnce(&mut EncodedRecord<'_>),
+) {
+    let mut inner = EncodedRecord::new(Cow::Owned(record.bytes(number).to_vec()));
     change(&mut inner);
     if inner.is_changed() {
         let bytes = inner.encoded().into_owned();
@@ -373,13 +377,13 @@ fn change(record: &mut Record<'_>, number: u32, change: impl FnOnce(&mut Record<
 }
 
 /// Sets one member of a `oneof`, even to 0, and clears the other.
-fn set_either(record: &mut Record<'_>, (set, cleared): (u32, u32), bits: u64) {
+fn set_either(record: &mut EncodedRecord<'_>, (set, cleared): (u32, u32), bits: u64) {
     record.set(cleared, |_| {});
     record.set(set, |out| write::fixed64(out, set, bits));
 }
 
 fn write_point(
-    record: &mut Record<'_>,
+    record: &mut EncodedRecord<'_>,
     kind: MetricKind,
     field: PointField,
     value: &Value<'_>,
@@ -451,7 +455,7 @@ fn list<T>(
     }
 }
 
-fn set_packed(record: &mut Record<'_>, number: u32, values: impl Iterator<Item = u64>) {
+fn set_packed(record: &mut EncodedRecord<'_>, number: u32, values: impl Iterator<Item = u64>) {
     let packed: Vec<u8> = values.flat_map(u64::to_le_bytes).collect();
     record.set_bytes(number, &packed);
 }

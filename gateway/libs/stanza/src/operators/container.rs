@@ -1,7 +1,7 @@
 //! The `container` operator, which parses Docker's JSON logs and the Container Runtime Interface
 //! (CRI) format.
 
-use crate::{Entry, FILE_PATH, Field, Value};
+use crate::{EntryError, EntryField, FILE_PATH, LogEntry, Value};
 
 /// The attribute that holds the output stream, `stdout` or `stderr`.
 pub(crate) const STREAM: &str = "log.iostream";
@@ -11,14 +11,14 @@ pub(crate) const STREAM: &str = "log.iostream";
 const DOCKER_PART: usize = 16 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
+pub(crate) enum ContainerFormat {
     Docker,
     /// The format of containerd and CRI-O.
     Cri,
 }
 
 /// A parsed container log line.
-struct Line {
+struct ContainerLine {
     time: String,
     stream: String,
     tag: Option<String>,
@@ -29,28 +29,30 @@ struct Line {
     others: Vec<(String, Value)>,
 }
 
-pub(crate) struct Container {
-    pub(crate) format: Option<Format>,
-    pub(crate) from: Field,
+pub(crate) struct ContainerParser {
+    pub(crate) format: Option<ContainerFormat>,
+    pub(crate) from: EntryField,
     /// Whether to derive Kubernetes metadata from the file path.
     pub(crate) adds_metadata: bool,
 }
 
-impl Container {
-    pub(crate) fn parse(&self, entry: &mut Entry) -> Result<(), String> {
+impl ContainerParser {
+    pub(crate) fn parse(&self, entry: &mut LogEntry) -> Result<(), EntryError> {
         let value = self.from.get(entry);
-        let value = value.ok_or_else(|| super::severity::missing(&self.from))?;
-        let text = value
-            .as_str()
-            .ok_or_else(|| format!("{value} cannot be parsed as container logs"))?;
+        let value = value.ok_or_else(|| EntryError::MissingInput(self.from.clone()))?;
+        let text = value.as_str().ok_or_else(|| {
+            EntryError::invalid(format!("{value} cannot be parsed as container logs"))
+        })?;
         let is_docker = match self.format {
-            Some(format) => format == Format::Docker,
+            Some(format) => format == ContainerFormat::Docker,
             None => text.starts_with('{'),
         };
         let line = if is_docker {
             docker(text)?
         } else {
-            cri(text).ok_or("regex pattern does not match: not a container log line")?
+            cri(text).ok_or_else(|| {
+                EntryError::invalid("regex pattern does not match: not a container log line")
+            })?
         };
         entry.timestamp = Some(time(&line.time)?);
         entry.goes_on = Some(line.goes_on);
@@ -73,18 +75,19 @@ impl Container {
 }
 
 /// Parses an RFC 3339 time into Unix nanoseconds.
-fn time(text: &str) -> Result<i64, String> {
+fn time(text: &str) -> Result<i64, EntryError> {
     let time: Result<jiff::Timestamp, _> = text.parse();
-    let time = time.map_err(|_| format!("failed to parse time: {text:?}"))?;
-    i64::try_from(time.as_nanosecond()).map_err(|_| format!("the time {text:?} is out of range"))
+    let time = time.map_err(|_| EntryError::invalid(format!("failed to parse time: {text:?}")))?;
+    i64::try_from(time.as_nanosecond())
+        .map_err(|_| EntryError::invalid(format!("the time {text:?} is out of range")))
 }
 
 /// `2024-04-13T07:59:37.5Z stdout F text`
-fn cri(text: &str) -> Option<Line> {
+fn cri(text: &str) -> Option<ContainerLine> {
     let (time, rest) = text.split_once(' ')?;
     let (stream, rest) = rest.split_once(' ')?;
     let (tag, text) = rest.split_once(' ').unwrap_or((rest, ""));
-    matches!(stream, "stdout" | "stderr").then(|| Line {
+    matches!(stream, "stdout" | "stderr").then(|| ContainerLine {
         // More tags may follow, separated by colons.
         goes_on: tag.split(':').next() == Some("P"),
         time: time.to_owned(),
@@ -96,19 +99,23 @@ fn cri(text: &str) -> Option<Line> {
 }
 
 /// `{"log": "text\n", "stream": "stdout", "time": "2024-04-13T07:59:37.5Z"}`
-fn docker(text: &str) -> Result<Line, String> {
-    let fields: Value = crate::parse_json(text).map_err(|error| error.to_string())?;
+fn docker(text: &str) -> Result<ContainerLine, EntryError> {
+    let fields: Value = crate::parse_json(text).map_err(EntryError::DockerLine)?;
     let Value::Object(mut fields) = fields else {
-        return Err("a Docker log line must be a JSON object".to_owned());
+        return Err(EntryError::invalid(
+            "a Docker log line must be a JSON object",
+        ));
     };
     let mut field = |name: &str| match fields.shift_remove(name) {
         Some(Value::String(text)) => Ok(text),
-        _ => Err(format!("the Docker log line has no string field {name}")),
+        _ => Err(EntryError::invalid(format!(
+            "the Docker log line has no string field {name}"
+        ))),
     };
     let (text, stream, time) = (field("log")?, field("stream")?, field("time")?);
     let goes_on = text.len() >= DOCKER_PART && !text.ends_with('\n');
     // The trailing newline stays, as in the Collector: recombine operators use it to find the end of a record.
-    Ok(Line {
+    Ok(ContainerLine {
         goes_on,
         time,
         stream,
@@ -120,11 +127,12 @@ fn docker(text: &str) -> Result<Line, String> {
 
 /// Adds the metadata in the kubelet's log path,
 /// `/var/log/pods/NAMESPACE_POD_UID/CONTAINER/RESTARTS.log`.
-fn add_metadata(entry: &mut Entry) -> Result<(), String> {
+fn add_metadata(entry: &mut LogEntry) -> Result<(), EntryError> {
     let path = entry.attributes.get(FILE_PATH).and_then(Value::as_str);
     let path = path.or(entry.path.as_deref()).unwrap_or_default();
-    let found =
-        metadata(path).ok_or_else(|| format!("failed to detect a valid log path: {path:?}"))?;
+    let found = metadata(path).ok_or_else(|| {
+        EntryError::invalid(format!("failed to detect a valid log path: {path:?}"))
+    })?;
     let found = found.map(|(name, value)| (name, value.to_owned()));
     if let Value::Object(resource) = &mut entry.resource {
         for (name, value) in found {

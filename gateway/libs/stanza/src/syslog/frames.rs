@@ -18,7 +18,7 @@ const BEGINNING: usize = 40;
 
 /// Framing settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Framing {
+pub struct FramingConfig {
     /// The byte that, besides NUL, ends a message without a length prefix.
     pub end: u8,
     /// Whether every line is a message. Otherwise, lines that do not start a message continue the
@@ -32,14 +32,14 @@ pub struct Framing {
 
 /// Buffers received bytes and splits them into messages.
 #[derive(Debug)]
-pub struct Frames {
-    framing: Framing,
+pub struct FrameDecoder {
+    framing: FramingConfig,
     buffer: Vec<u8>,
     /// Offset of the next message.
     start: usize,
     /// Offset up to which the buffer was searched for a line ending.
     looked: usize,
-    passing: Skipping,
+    passing: DiscardState,
     /// Whether a complete line is buffered, and the following bytes will decide whether the message
     /// continues.
     may_go_on: bool,
@@ -52,7 +52,7 @@ pub struct Frames {
 
 /// The rest of a truncated message, which is being discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Skipping {
+enum DiscardState {
     Nothing,
     Bytes(usize),
     /// Everything up to the end of the line.
@@ -60,7 +60,7 @@ enum Skipping {
 }
 
 /// The result of looking for a length prefix.
-enum Length {
+enum LengthPrefix {
     /// The length, and its number of digits.
     Is(usize, usize),
     None,
@@ -68,16 +68,16 @@ enum Length {
     Open,
 }
 
-impl Frames {
+impl FrameDecoder {
     /// Creates an empty buffer.
     #[must_use]
-    pub fn new(framing: Framing) -> Self {
+    pub fn new(framing: FramingConfig) -> Self {
         Self {
             framing,
             buffer: Vec::new(),
             start: 0,
             looked: 0,
-            passing: Skipping::Nothing,
+            passing: DiscardState::Nothing,
             may_go_on: false,
             cut: None,
             is_counting: false,
@@ -94,7 +94,7 @@ impl Frames {
         self.may_go_on
     }
 
-    /// Whether the message that [`Frames::next`] just returned had a length prefix.
+    /// Whether the message that [`FrameDecoder::next`] just returned had a length prefix.
     pub fn is_octet_counted(&self) -> bool {
         self.is_counting
     }
@@ -104,7 +104,7 @@ impl Frames {
         self.cut.take()
     }
 
-    /// Frees consumed bytes. Call it when [`Frames::next`] returns `None`.
+    /// Frees consumed bytes. Call it when [`FrameDecoder::next`] returns `None`.
     pub fn compact(&mut self) {
         self.buffer.drain(..self.start);
         self.looked = self.looked.saturating_sub(self.start);
@@ -118,26 +118,26 @@ impl Frames {
     pub fn next(&mut self, has_more: bool) -> Option<&[u8]> {
         self.may_go_on = false;
         self.skip_rest();
-        if self.passing != Skipping::Nothing {
+        if self.passing != DiscardState::Nothing {
             return None;
         }
         // Some clients also append a newline to octet-counted messages.
         let between = self.buffer[self.start..].iter();
         self.start += between.take_while(|byte| is_end(**byte)).count();
         match self.length(self.start) {
-            Length::Open => None,
-            Length::None => {
+            LengthPrefix::Open => None,
+            LengthPrefix::None => {
                 self.is_counting &= self.start == self.buffer.len();
                 self.line(has_more)
             }
-            Length::Is(length, digits) => {
+            LengthPrefix::Is(length, digits) => {
                 let start = self.start + digits + 1;
                 let taken = length.min(self.framing.message_bytes_max);
                 self.buffer.get(start..start + taken)?;
                 self.start = start + taken;
                 self.is_counting = true;
                 if length > taken {
-                    self.passing = Skipping::Bytes(length - taken);
+                    self.passing = DiscardState::Bytes(length - taken);
                     self.cut = Some(taken);
                 }
                 Some(&self.buffer[start..start + taken])
@@ -148,33 +148,33 @@ impl Frames {
     /// Returns the remaining bytes as a message at the end of the stream, even if it is incomplete.
     pub fn rest(&mut self) -> Option<&[u8]> {
         let start = match self.length(self.start) {
-            Length::Is(_, digits) => self.start + digits + 1,
+            LengthPrefix::Is(_, digits) => self.start + digits + 1,
             _ => self.start,
         };
         self.start = self.buffer.len();
         let rest = &self.buffer[start.min(self.start)..];
-        (self.passing == Skipping::Nothing && !rest.is_empty()).then_some(rest)
+        (self.passing == DiscardState::Nothing && !rest.is_empty()).then_some(rest)
     }
 
-    fn length(&self, at: usize) -> Length {
+    fn length(&self, at: usize) -> LengthPrefix {
         let bytes = &self.buffer[at.min(self.buffer.len())..];
         let digits = bytes
             .iter()
             .take_while(|byte| byte.is_ascii_digit())
             .count();
         if digits == 0 || digits > DIGITS_MAX {
-            return Length::None;
+            return LengthPrefix::None;
         }
         match bytes.get(digits..).unwrap_or_default() {
-            [] | [b' '] => Length::Open,
+            [] | [b' '] => LengthPrefix::Open,
             // An ordinary line may also start with a number, so a priority must follow, except in
             // raw mode.
             [b' ', next, ..] if *next == b'<' || self.framing.is_raw || self.is_counting => {
                 let digits_of = bytes[..digits].iter();
                 let length = digits_of.fold(0, |sum, digit| sum * 10 + usize::from(digit - b'0'));
-                Length::Is(length, digits)
+                LengthPrefix::Is(length, digits)
             }
-            _ => Length::None,
+            _ => LengthPrefix::None,
         }
     }
 
@@ -189,7 +189,7 @@ impl Frames {
         let end = loop {
             let Some(found) = memchr2(self.framing.end, other, &self.buffer[from..]) else {
                 if self.buffer.len() - start > LINE_BYTES_MAX {
-                    self.passing = Skipping::Line;
+                    self.passing = DiscardState::Line;
                     self.cut = Some(LINE_BYTES_MAX);
                     self.start = start + LINE_BYTES_MAX;
                     return Some(&self.buffer[start..start + LINE_BYTES_MAX]);
@@ -230,28 +230,28 @@ impl Frames {
         let line = &self.buffer[at..];
         let beginning = String::from_utf8_lossy(&line[..line.len().min(BEGINNING)]);
         priority(line)
-            || matches!(self.length(at), Length::Is(..))
+            || matches!(self.length(at), LengthPrefix::Is(..))
             || time::read(&beginning).is_some()
     }
 
     fn skip_rest(&mut self) {
         let waiting = self.buffer.len() - self.start;
         match self.passing {
-            Skipping::Nothing => {}
-            Skipping::Bytes(left) => {
+            DiscardState::Nothing => {}
+            DiscardState::Bytes(left) => {
                 let passed = left.min(waiting);
                 self.start += passed;
                 self.passing = match left - passed {
-                    0 => Skipping::Nothing,
-                    left => Skipping::Bytes(left),
+                    0 => DiscardState::Nothing,
+                    left => DiscardState::Bytes(left),
                 };
             }
-            Skipping::Line => {
+            DiscardState::Line => {
                 let mut rest = self.buffer[self.start..].iter();
                 match rest.position(|byte| *byte == self.framing.end) {
                     Some(end) => {
                         self.start += end + 1;
-                        self.passing = Skipping::Nothing;
+                        self.passing = DiscardState::Nothing;
                     }
                     None => self.start = self.buffer.len(),
                 }
@@ -281,7 +281,7 @@ fn priority(bytes: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    const FRAMING: Framing = Framing {
+    const FRAMING: FramingConfig = FramingConfig {
         end: b'\n',
         is_raw: false,
         is_datagram: false,
@@ -289,8 +289,8 @@ mod tests {
     };
 
     /// Splits `bytes` into messages, feeding them in chunks of `size`.
-    fn read(framing: Framing, bytes: &[u8], size: usize) -> Vec<String> {
-        let mut frames = Frames::new(framing);
+    fn read(framing: FramingConfig, bytes: &[u8], size: usize) -> Vec<String> {
+        let mut frames = FrameDecoder::new(framing);
         let mut found = Vec::new();
         let shown = |frame: &[u8]| String::from_utf8_lossy(frame).into_owned();
         for piece in bytes.chunks(size) {
@@ -345,7 +345,7 @@ mod tests {
         }
         // Ten digits are not a length.
         assert_eq!(read(FRAMING, b"1234567890 <1>a\n", 99), ["1234567890 <1>a"]);
-        let datagram = Framing {
+        let datagram = FramingConfig {
             is_datagram: true,
             ..FRAMING
         };
@@ -359,7 +359,7 @@ mod tests {
             ("21 <1>456789012345678901", Some(20)),
             ("<1>456789012345678901\n", None),
         ] {
-            let mut frames = Frames::new(FRAMING);
+            let mut frames = FrameDecoder::new(FRAMING);
             frames.buffer().extend_from_slice(bytes.as_bytes());
             assert!(frames.next(false).is_some(), "{bytes:?}");
             assert_eq!(frames.take_cut(), expected, "{bytes:?}");
@@ -369,7 +369,7 @@ mod tests {
 
     #[test]
     fn raw_framing_is_detected_per_message() {
-        let raw = Framing {
+        let raw = FramingConfig {
             is_raw: true,
             ..FRAMING
         };
@@ -378,7 +378,7 @@ mod tests {
             read(raw, mixed, 99),
             ["CEF:0|a", "CEF:1", "2026-01-01 b", "<1>c"]
         );
-        let nul = Framing { end: 0, ..raw };
+        let nul = FramingConfig { end: 0, ..raw };
         assert_eq!(read(nul, b"a\nb\0c\0", 99), ["a\nb", "c"]);
     }
 

@@ -5,8 +5,8 @@ use http::HeaderValue;
 use syntax::Secret;
 
 use super::{
-    HttpClientArguments,
-    credential::{Credential, check_exclusive},
+    CredentialsError, HttpClientArguments, HttpClientError,
+    credential::{CredentialSource, check_exclusive},
     oauth2::OAuth2TokenSource,
 };
 use crate::ArgumentError;
@@ -48,13 +48,16 @@ impl Authorization {
     fn check(&self) -> Result<(), ArgumentError> {
         let kind = self.kind.trim();
         if kind.eq_ignore_ascii_case("basic") {
-            return Err((
+            return Err(ArgumentError::new(
                 "type",
-                "cannot be \"Basic\"; use the basic_auth block".to_owned(),
+                "cannot be \"Basic\"; use the basic_auth block",
             ));
         }
         if HeaderValue::from_str(kind).is_err() {
-            return Err(("type", "is not a valid HTTP header value".to_owned()));
+            return Err(ArgumentError::new(
+                "type",
+                "is not a valid HTTP header value",
+            ));
         }
         check_exclusive(
             "credentials",
@@ -71,22 +74,23 @@ impl BasicAuth {
 }
 
 /// The source of the `Authorization` header.
-pub(super) enum Scheme {
+pub(super) enum AuthorizationSource {
     None,
     /// A scheme name followed by credentials.
-    Word(String, Credential),
-    Basic(String, Credential),
+    Word(String, CredentialSource),
+    Basic(String, CredentialSource),
     Token(Box<OAuth2TokenSource>),
 }
 
-impl Scheme {
-    pub(super) fn new(arguments: &HttpClientArguments) -> Result<Self, String> {
+impl AuthorizationSource {
+    pub(super) fn new(arguments: &HttpClientArguments) -> Result<Self, HttpClientError> {
         if let Some(block) = &arguments.authorization {
             let kind = match block.kind.trim() {
                 "" => BEARER,
                 kind => kind,
             };
-            let credential = Credential::new(block.credentials.as_ref(), &block.credentials_file);
+            let credential =
+                CredentialSource::new(block.credentials.as_ref(), &block.credentials_file);
             // Some servers expect a custom scheme without credentials.
             return if credential.is_empty() && kind == BEARER {
                 Ok(Self::None)
@@ -95,14 +99,14 @@ impl Scheme {
             };
         }
         if let Some(block) = &arguments.basic_auth {
-            let credential = Credential::new(block.password.as_ref(), &block.password_file);
+            let credential = CredentialSource::new(block.password.as_ref(), &block.password_file);
             return Ok(Self::Basic(block.username.clone(), credential));
         }
         if let Some(block) = &arguments.oauth2 {
             return Ok(Self::Token(Box::new(OAuth2TokenSource::new(block)?)));
         }
         let token = arguments.bearer_token.as_ref();
-        let credential = Credential::new(token, &arguments.bearer_token_file);
+        let credential = CredentialSource::new(token, &arguments.bearer_token_file);
         if credential.is_empty() {
             Ok(Self::None)
         } else {
@@ -114,7 +118,7 @@ impl Scheme {
     ///
     /// # Errors
     /// Fails if a credentials file cannot be read or the token request fails.
-    pub(super) async fn header(&self) -> Result<Option<HeaderValue>, String> {
+    pub(super) async fn header(&self) -> Result<Option<HeaderValue>, CredentialsError> {
         let text = match self {
             Self::None => return Ok(None),
             Self::Word(word, credential) => {
@@ -130,8 +134,8 @@ impl Scheme {
             }
             Self::Token(token) => token.get().await?.expose().to_owned(),
         };
-        let mut value = HeaderValue::from_str(&text)
-            .map_err(|_| "credentials are not a valid HTTP header value".to_owned())?;
+        let mut value =
+            HeaderValue::from_str(&text).map_err(|_| CredentialsError::InvalidHeaderValue)?;
         value.set_sensitive(true);
         Ok(Some(value))
     }

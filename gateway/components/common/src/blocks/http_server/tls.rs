@@ -5,13 +5,13 @@ use syntax::Secret;
 
 use crate::{
     ArgumentError,
-    http::{self, ClientAuthType},
+    blocks::server_tls::{self, ClientAuthType, ServerTlsError},
 };
 
 /// TLS settings of a server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
-pub struct Tls {
+pub struct HttpServerTls {
     /// PEM-encoded server certificate chain.
     #[attr]
     cert_pem: Option<String>,
@@ -46,11 +46,11 @@ pub struct Tls {
     min_version: String,
 }
 
-impl Tls {
+impl HttpServerTls {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.client_ca.is_some() && self.client_ca_pem.is_some() {
             let reason = "and client_ca_pem are aliases; set only one";
-            return Err(("client_ca", reason.to_owned()));
+            return Err(ArgumentError::new("client_ca", reason));
         }
         self.common().check()
     }
@@ -63,19 +63,19 @@ impl Tls {
     ///
     /// # Errors
     /// The message names the invalid argument or file.
-    pub fn server(&self) -> Result<ServerTls, String> {
+    pub fn server(&self) -> Result<ServerTls, ServerTlsError> {
         self.common().server()
     }
 
     /// Converts to the equivalent block of the admin server.
-    fn common(&self) -> http::Tls {
+    fn common(&self) -> server_tls::AdminTlsBlock {
         let suites = self.cipher_suites.split(',').map(str::trim);
         let suites = suites.filter(|name| !name.is_empty()).map(str::to_owned);
         let min_version = match self.min_version.trim_start_matches("Version") {
             "" => "TLS12",
             version => version,
         };
-        http::Tls {
+        server_tls::AdminTlsBlock {
             cert_pem: self.cert_pem.clone(),
             cert_file: self.cert_file.clone(),
             key_pem: self.key_pem.clone(),

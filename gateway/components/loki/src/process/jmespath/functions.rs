@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use common::{go_json, go_text};
 use serde_json::{Map, Value as Json};
 
-use super::{Node, is_equal};
+use super::{JmesPathNode, is_equal};
 
 /// Function names with their minimum and maximum number of arguments.
 const FUNCTIONS: [(&str, usize, usize); 41] = [
@@ -55,39 +55,53 @@ const FUNCTIONS: [(&str, usize, usize); 41] = [
 /// Maximum size of a padded string, because the width may come from the log line.
 const PADDED_BYTES_MAX: usize = 64 << 10;
 
+/// A function call is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CallError {
+    #[error("unknown function {0}()")]
+    Unknown(String),
+    #[error("{name}() does not take {arguments} arguments")]
+    Arity {
+        name: &'static str,
+        arguments: usize,
+    },
+}
+
 /// A function argument.
 #[derive(Clone, Debug)]
-pub(super) enum Argument<'n> {
+pub(super) enum FunctionArgument<'n> {
     Value(Json),
     /// An `&expression`, evaluated on each element.
-    By(&'n Node),
+    By(&'n JmesPathNode),
 }
 
 /// Looks up a function and checks the number of arguments.
 ///
 /// # Errors
 /// Fails if the function is unknown or the number is wrong.
-pub(super) fn find(name: &str, arguments: usize) -> Result<&'static str, String> {
+pub(super) fn find(name: &str, arguments: usize) -> Result<&'static str, CallError> {
     let known = FUNCTIONS.iter().find(|(known, ..)| *known == name);
-    let (name, least, most) = known.ok_or_else(|| format!("unknown function {name}()"))?;
+    let (name, least, most) = known.ok_or_else(|| CallError::Unknown(name.to_owned()))?;
     if (*least..=*most).contains(&arguments) {
         Ok(name)
     } else {
-        Err(format!("{name}() does not take {arguments} arguments"))
+        Err(CallError::Arity { name, arguments })
     }
 }
 
 /// Calls a function. Returns `None` if an argument has the wrong type.
-pub(super) fn call(name: &str, given: &[Argument<'_>]) -> Option<Json> {
+pub(super) fn call(name: &str, given: &[FunctionArgument<'_>]) -> Option<Json> {
     let given = match given {
-        [Argument::Value(items), Argument::By(by)] => return call_by(name, items, by),
-        [Argument::By(by), Argument::Value(items)] if name == "map" => {
+        [FunctionArgument::Value(items), FunctionArgument::By(by)] => {
+            return call_by(name, items, by);
+        }
+        [FunctionArgument::By(by), FunctionArgument::Value(items)] if name == "map" => {
             let found = items.as_array()?.iter().map(|item| by.eval(item));
             return found.collect::<Option<Vec<_>>>().map(Json::Array);
         }
         given => given.iter().map(|argument| match argument {
-            Argument::Value(value) => Some(value),
-            Argument::By(_) => None,
+            FunctionArgument::Value(value) => Some(value),
+            FunctionArgument::By(_) => None,
         }),
     };
     let given = given.collect::<Option<Vec<_>>>()?;
@@ -125,7 +139,7 @@ pub(super) fn call(name: &str, given: &[Argument<'_>]) -> Option<Json> {
 }
 
 /// Functions that evaluate an expression on each element of a list.
-fn call_by(name: &str, items: &Json, by: &Node) -> Option<Json> {
+fn call_by(name: &str, items: &Json, by: &JmesPathNode) -> Option<Json> {
     let items = items.as_array()?;
     let keys = items.iter().map(|item| by.eval(item));
     let keys = keys.collect::<Option<Vec<_>>>()?;

@@ -6,7 +6,8 @@ use bollard::{errors::Error, query_parameters::InspectContainerOptions};
 use engine::{
     batch::Entry,
     discovery::Target,
-    net::{client::Body, dial::sentence},
+    graph::ComponentError,
+    net::{client::PooledBody, dial::sentence},
 };
 use http_body_util::BodyExt;
 use tokio::time::{sleep, timeout};
@@ -14,12 +15,12 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{
     super::{
-        labeler::Labeler,
-        pending::{Line, Pending},
+        labeler::EntryLabeler,
+        pending::{PendingEntries, PendingLine},
         resume::{ResumeFilter, since},
     },
     SharedState,
-    output::{DockerLine, InvalidStreamError, LogDecoder, Stream},
+    output::{DockerLine, InvalidStreamError, LogDecoder, OutputStream},
 };
 
 /// How often to check whether a stopped container has restarted.
@@ -35,7 +36,7 @@ const DISORDER: u64 = NANOSECONDS;
 const NANOSECONDS: u64 = 1_000_000_000;
 
 /// The reader of one container.
-pub(super) struct Container<'w> {
+pub(super) struct ContainerTailer<'w> {
     shared: &'w SharedState,
     id: String,
     /// Stdout and stderr. `None` if relabeling drops the stream.
@@ -45,7 +46,7 @@ pub(super) struct Container<'w> {
 /// The state of stdout or stderr.
 struct StreamState {
     key: u64,
-    pending: Pending<2>,
+    pending: PendingEntries<2>,
     seen: ResumeFilter,
 }
 
@@ -57,16 +58,20 @@ struct ContainerState {
     times: (Option<String>, Option<String>),
 }
 
-impl<'w> Container<'w> {
+impl<'w> ContainerTailer<'w> {
     /// Creates the reader for a target.
     ///
     /// # Errors
     /// Fails if the positions cannot be loaded from the WAL.
-    pub(super) fn new(shared: &'w SharedState, id: &str, target: &Target) -> Result<Self, String> {
+    pub(super) fn new(
+        shared: &'w SharedState,
+        id: &str,
+        target: &Target,
+    ) -> Result<Self, wal::Error> {
         let stream_state = |name: &str| {
             let arguments = &shared.component.arguments;
             let mut labels =
-                Labeler::new(arguments.labels.clone(), arguments.relabel_rules.clone());
+                EntryLabeler::new(arguments.labels.clone(), arguments.relabel_rules.clone());
             let set = labels.begin();
             // Configured labels take precedence over target labels.
             for (name, value) in target
@@ -88,8 +93,8 @@ impl<'w> Container<'w> {
             if let (None, Some(seconds)) = (position.get(), imported) {
                 position.set([seconds.saturating_mul(NANOSECONDS), 0]);
             }
-            let pending = Pending::new(shared.outlet.clone(), (*labels).clone(), position);
-            Ok::<_, String>(Some(StreamState {
+            let pending = PendingEntries::new(shared.outlet.clone(), (*labels).clone(), position);
+            Ok::<_, wal::Error>(Some(StreamState {
                 key,
                 pending,
                 seen: ResumeFilter::default(),
@@ -131,7 +136,7 @@ impl<'w> Container<'w> {
                 }
                 Err(why) => Err(why),
             };
-            match read {
+            match read.map_err(|error| error.to_string()) {
                 Ok(()) => last_error.clear(),
                 Err(why) if why == last_error => {}
                 Err(why) => {
@@ -144,7 +149,7 @@ impl<'w> Container<'w> {
     }
 
     /// Inspects the container. Returns `None` if it does not exist.
-    async fn inspect(&self) -> Result<Option<ContainerState>, String> {
+    async fn inspect(&self) -> Result<Option<ContainerState>, ComponentError> {
         let component = &self.shared.component;
         let limit = component.arguments.refresh_interval;
         let engine = component.host.connect(&component.client, limit)?;
@@ -155,7 +160,7 @@ impl<'w> Container<'w> {
             Err(Error::DockerResponseServerError {
                 status_code: 404, ..
             }) => Ok(None),
-            Err(error) => Err(sentence(error)),
+            Err(error) => Err(sentence(error).into()),
             Ok(found) => {
                 let state = found.state.unwrap_or_default();
                 Ok(Some(ContainerState {
@@ -172,7 +177,7 @@ impl<'w> Container<'w> {
 
     /// Reads from the saved positions to the end of the log. For a running container, that is until
     /// it stops.
-    async fn read(&mut self, has_terminal: bool) -> Result<(), String> {
+    async fn read(&mut self, has_terminal: bool) -> Result<(), ComponentError> {
         for stream_state in self.streams.iter_mut().flatten() {
             stream_state.begin();
         }
@@ -183,7 +188,7 @@ impl<'w> Container<'w> {
             .open(&component.client, &self.path(), limit)
             .await?;
         if !response.status().is_success() {
-            return Err(format!("Docker daemon returned {}", response.status()));
+            return Err(format!("Docker daemon returned {}", response.status()).into());
         }
         let mut body = response.into_body();
         let mut output = LogDecoder::new(has_terminal);
@@ -254,7 +259,7 @@ impl<'w> Container<'w> {
 
     /// Returns the next chunk, or `None` at the end. Flushes buffered entries when no data is
     /// ready.
-    async fn next(&mut self, body: &mut Body) -> Result<Option<bytes::Bytes>, String> {
+    async fn next(&mut self, body: &mut PooledBody) -> Result<Option<bytes::Bytes>, String> {
         loop {
             let mut stream_states = self.streams.iter().flatten();
             // Batch the data that is available immediately.
@@ -286,8 +291,8 @@ impl<'w> Container<'w> {
     async fn ingest(&mut self, found: DockerLine) {
         let DockerLine { stream, time, line } = found;
         let stream_state = match stream {
-            Stream::Out => &mut self.streams[0],
-            Stream::Error => &mut self.streams[1],
+            OutputStream::Out => &mut self.streams[0],
+            OutputStream::Error => &mut self.streams[1],
         };
         let Some(stream_state) = stream_state else {
             return;
@@ -302,7 +307,7 @@ impl<'w> Container<'w> {
                 metadata: Vec::new(),
             };
             let end = stream_state.seen.last();
-            stream_state.pending.add(Line { entry, end });
+            stream_state.pending.add(PendingLine { entry, end });
             let taken = stream_state.pending.forward_full().await;
             self.shared.entries.inc_by(taken as u64);
             if taken > 0 {

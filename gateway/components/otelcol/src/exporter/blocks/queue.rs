@@ -15,7 +15,7 @@ use engine::{
 };
 use syntax::ByteSize;
 
-use crate::Handler;
+use crate::AuthHandler;
 
 /// Maximum concurrent requests to one backend. More would only wait in its accept queue.
 const CONSUMERS_MAX: u64 = 10_000;
@@ -67,7 +67,7 @@ pub struct SendingQueue {
     /// The unit of `queue_size`: `requests`, `items` (log records, data points or spans) or
     /// `bytes`.
     #[attr(default = "requests")]
-    pub sizer: Sizer,
+    pub sizer: QueueSizeUnit,
     /// Whether to respond to the client only after the backend responds. Equivalent to
     /// `enabled = false`.
     #[attr(default = false)]
@@ -75,7 +75,7 @@ pub struct SendingQueue {
     /// The handler of an `otelcol.storage.file` component. Queues are durable without it. If it is
     /// set, data that a Collector or Alloy left unsent in that storage is imported once.
     #[attr]
-    pub storage: Option<Handler>,
+    pub storage: Option<AuthHandler>,
     /// Merges queued requests into batches. An `otelcol.processor.batch` directly before this
     /// exporter takes precedence.
     #[block]
@@ -84,7 +84,7 @@ pub struct SendingQueue {
 
 /// The unit of a size.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sizer {
+pub enum QueueSizeUnit {
     /// Accepted requests.
     #[keyword("requests")]
     Requests,
@@ -138,7 +138,7 @@ pub struct QueueBatch {
     /// The unit of the sizes: `items` or `bytes`. With `bytes`, requests are merged until
     /// `flush_timeout` expires or the batch reaches `max_size` (`min_size` if `max_size` is 0).
     #[attr(default = "items")]
-    pub sizer: Sizer,
+    pub sizer: QueueSizeUnit,
 }
 
 impl SendingQueue {
@@ -150,9 +150,9 @@ impl SendingQueue {
         let size = self
             .queue_size
             .map_or(QueueSize::Unbounded, |size| match self.sizer {
-                Sizer::Requests => QueueSize::Requests(size),
-                Sizer::Items => QueueSize::Items(size),
-                Sizer::Bytes => QueueSize::Bytes(size),
+                QueueSizeUnit::Requests => QueueSize::Requests(size),
+                QueueSizeUnit::Items => QueueSize::Items(size),
+                QueueSizeUnit::Bytes => QueueSize::Bytes(size),
             });
         Some(QueueSettings {
             size,
@@ -197,39 +197,44 @@ impl SendingQueue {
 
     fn check(&self) -> Result<(), ArgumentError> {
         if let Some(storage) = &self.storage {
-            storage
-                .storage()
-                .map_err(|reason| ("storage", format!("cannot be used: {reason}")))?;
+            storage.storage().map_err(|reason| {
+                ArgumentError::new("storage", format!("cannot be used: {reason}"))
+            })?;
         }
         self.check_sizes()
-            .map_err(|(field, reason)| (field, reason.to_owned()))
     }
 
-    fn check_sizes(&self) -> Result<(), (&'static str, &'static str)> {
+    fn check_sizes(&self) -> Result<(), ArgumentError> {
         if !self.enabled {
             return Ok(());
         }
         if !(1..=CONSUMERS_MAX).contains(&self.num_consumers) {
-            return Err(("num_consumers", "must be between 1 and 10000"));
+            return Err(ArgumentError::new(
+                "num_consumers",
+                "must be between 1 and 10000",
+            ));
         }
         if self.queue_size == Some(0) {
-            return Err(("queue_size", "must be greater than 0"));
+            return Err(ArgumentError::new("queue_size", "must be greater than 0"));
         }
         if self.budget_bytes.is_some_and(|size| size.bytes() == 0) {
-            return Err(("budget_bytes", "must be greater than 0"));
+            return Err(ArgumentError::new("budget_bytes", "must be greater than 0"));
         }
         if self.budget_age.is_some_and(|age| age < BUDGET_AGE_MIN) {
-            return Err(("budget_age", "must be at least \"1s\""));
+            return Err(ArgumentError::new("budget_age", "must be at least \"1s\""));
         }
         if self.waits_for_room() && self.on_full == OnFullName::DropOldest {
             let reason = "cannot be used with on_full = \"drop_oldest\", which never blocks";
-            return Err(("block_on_overflow", reason));
+            return Err(ArgumentError::new("block_on_overflow", reason));
         }
         if let (Some(size), Some(batch)) = (self.queue_size, &self.batch)
             && self.sizer == batch.sizer
             && batch.min_size > size
         {
-            return Err(("queue_size", "must not be less than batch.min_size"));
+            return Err(ArgumentError::new(
+                "queue_size",
+                "must not be less than batch.min_size",
+            ));
         }
         Ok(())
     }
@@ -243,7 +248,7 @@ impl QueueBatch {
 
     fn merging(&self) -> Merging {
         let (items, items_max) = match self.sizer {
-            Sizer::Bytes => (u64::MAX, 0),
+            QueueSizeUnit::Bytes => (u64::MAX, 0),
             _ => (self.min_size, self.max_size()),
         };
         Merging {
@@ -259,18 +264,27 @@ impl QueueBatch {
             0 => self.min_size,
             bytes => bytes,
         };
-        (self.sizer == Sizer::Bytes).then_some(bytes.max(1))
+        (self.sizer == QueueSizeUnit::Bytes).then_some(bytes.max(1))
     }
 
-    fn check(&self) -> Result<(), (&'static str, &'static str)> {
-        if self.sizer == Sizer::Requests {
-            return Err(("sizer", "must be \"items\" or \"bytes\""));
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.sizer == QueueSizeUnit::Requests {
+            return Err(ArgumentError::new(
+                "sizer",
+                "must be \"items\" or \"bytes\"",
+            ));
         }
         if self.flush_timeout.is_zero() {
-            return Err(("flush_timeout", "must be greater than 0"));
+            return Err(ArgumentError::new(
+                "flush_timeout",
+                "must be greater than 0",
+            ));
         }
         if (1..self.min_size).contains(&self.max_size()) {
-            return Err(("max_size", "must not be less than min_size"));
+            return Err(ArgumentError::new(
+                "max_size",
+                "must not be less than min_size",
+            ));
         }
         Ok(())
     }

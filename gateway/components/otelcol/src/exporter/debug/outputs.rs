@@ -7,48 +7,59 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
+/// Writing to an output failed.
+#[derive(Debug, thiserror::Error)]
+#[error("failed to write to {output}: {source}")]
+pub(super) struct WriteError {
+    output: String,
+    source: std::io::Error,
+}
+
 /// Standard streams and files. Files are opened on the first write.
 #[derive(Debug)]
-pub(super) struct Outputs(Mutex<Vec<Output>>);
+pub(super) struct DebugOutputs(Mutex<Vec<DebugOutput>>);
 
 #[derive(Debug)]
-enum Output {
+enum DebugOutput {
     Stdout,
     Stderr,
     File(PathBuf, Option<File>),
 }
 
-impl Outputs {
+impl DebugOutputs {
     /// Creates the outputs, defaulting to standard output.
     pub(super) fn new(paths: &[String]) -> Self {
         let output = |path: &String| match path.as_str() {
-            "stdout" => Output::Stdout,
-            "stderr" => Output::Stderr,
-            path => Output::File(path.strip_prefix("file://").unwrap_or(path).into(), None),
+            "stdout" => DebugOutput::Stdout,
+            "stderr" => DebugOutput::Stderr,
+            path => DebugOutput::File(path.strip_prefix("file://").unwrap_or(path).into(), None),
         };
         let mut outputs: Vec<_> = paths.iter().map(output).collect();
         if outputs.is_empty() {
-            outputs.push(Output::Stdout);
+            outputs.push(DebugOutput::Stdout);
         }
         Self(Mutex::new(outputs))
     }
 
     /// Writes a line to every output.
-    pub(super) fn write(&self, text: &str) -> Result<(), String> {
+    pub(super) fn write(&self, text: &str) -> Result<(), WriteError> {
         let text = format!("{text}\n");
         // A panic cannot leave an output in an inconsistent state.
         let mut outputs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut fault = Ok(());
         for output in outputs.iter_mut() {
             if let Err(error) = output.write(text.as_bytes()) {
-                fault = Err(format!("failed to write to {}: {error}", output.name()));
+                fault = Err(WriteError {
+                    output: output.name().to_string(),
+                    source: error,
+                });
             }
         }
         fault
     }
 }
 
-impl Output {
+impl DebugOutput {
     fn name(&self) -> String {
         match self {
             Self::Stdout => "standard output".to_owned(),
@@ -81,9 +92,9 @@ mod tests {
         std::fs::write(&path, "before\n").unwrap();
         let good = format!("file://{}", path.display());
         let bad = folder.path().join("absent/out").display().to_string();
-        let outputs = Outputs::new(&[bad.clone(), good]);
+        let outputs = DebugOutputs::new(&[bad.clone(), good]);
         for text in ["one", "two"] {
-            assert!(outputs.write(text).unwrap_err().contains(&bad));
+            assert!(outputs.write(text).unwrap_err().to_string().contains(&bad));
         }
         assert_eq!(
             std::fs::read_to_string(&path).unwrap(),

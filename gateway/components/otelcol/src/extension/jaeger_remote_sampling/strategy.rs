@@ -9,66 +9,66 @@ const DEFAULT_PROBABILITY: f64 = 0.001;
 
 /// Jaeger's `SamplingStrategyResponse` message.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Strategy {
-    #[prost(enumeration = "Kind", tag = "1")]
+pub(super) struct SamplingStrategy {
+    #[prost(enumeration = "StrategyKind", tag = "1")]
     kind: i32,
     #[prost(message, optional, tag = "2")]
-    share: Option<Share>,
+    share: Option<ProbabilisticStrategy>,
     #[prost(message, optional, tag = "3")]
-    rate: Option<Rate>,
+    rate: Option<RateLimitingStrategy>,
     #[prost(message, optional, tag = "4")]
-    operations: Option<Operations>,
+    operations: Option<PerOperationStrategies>,
 }
 
 /// The strategy type for operations without their own rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
-pub(super) enum Kind {
+pub(super) enum StrategyKind {
     Probabilistic = 0,
     RateLimiting = 1,
 }
 
 /// Probabilistic sampling.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-struct Share {
+struct ProbabilisticStrategy {
     #[prost(double, tag = "1")]
     share: f64,
 }
 
 /// Rate-limited sampling.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-struct Rate {
+struct RateLimitingStrategy {
     #[prost(int32, tag = "1")]
     per_second: i32,
 }
 
 /// Strategies by root span name.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Operations {
+struct PerOperationStrategies {
     #[prost(double, tag = "1")]
     others: f64,
     #[prost(double, tag = "2")]
     at_least_per_second: f64,
     #[prost(message, repeated, tag = "3")]
-    rules: Vec<Operation>,
+    rules: Vec<OperationStrategy>,
     #[prost(double, tag = "4")]
     at_most_per_second: f64,
 }
 
 /// The strategy of one operation.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Operation {
+struct OperationStrategy {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(message, optional, tag = "2")]
-    share: Option<Share>,
+    share: Option<ProbabilisticStrategy>,
 }
 
-impl Strategy {
+impl SamplingStrategy {
     fn share(share: f64) -> Self {
         Self {
-            kind: Kind::Probabilistic.into(),
-            share: Some(Share { share }),
+            kind: StrategyKind::Probabilistic.into(),
+            share: Some(ProbabilisticStrategy { share }),
             ..Self::default()
         }
     }
@@ -76,13 +76,14 @@ impl Strategy {
     /// Encodes as JSON with all fields present and the type as a name, which the JavaScript and
     /// Python clients require.
     pub(super) fn to_json(&self) -> Json {
-        let share =
-            |share: &Option<Share>| share.map(|Share { share }| json!({ "samplingRate": share }));
-        let kind = match self.kind() {
-            Kind::Probabilistic => "PROBABILISTIC",
-            Kind::RateLimiting => "RATE_LIMITING",
+        let share = |share: &Option<ProbabilisticStrategy>| {
+            share.map(|ProbabilisticStrategy { share }| json!({ "samplingRate": share }))
         };
-        let rate = |rate: Rate| json!({ "maxTracesPerSecond": rate.per_second });
+        let kind = match self.kind() {
+            StrategyKind::Probabilistic => "PROBABILISTIC",
+            StrategyKind::RateLimiting => "RATE_LIMITING",
+        };
+        let rate = |rate: RateLimitingStrategy| json!({ "maxTracesPerSecond": rate.per_second });
         let operations = self.operations.as_ref().map(|operations| {
             let rules = operations.rules.iter().map(|rule| {
                 json!({ "operation": rule.name, "probabilisticSampling": share(&rule.share) })
@@ -110,12 +111,12 @@ impl Strategy {
 
 /// The strategies of all services.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Document {
-    others: Strategy,
-    services: HashMap<String, Strategy>,
+pub(super) struct StrategyDocument {
+    others: SamplingStrategy,
+    services: HashMap<String, SamplingStrategy>,
 }
 
-impl Document {
+impl StrategyDocument {
     /// Parses a document in the format of Jaeger's `--sampling.strategies-file`.
     ///
     /// # Errors
@@ -130,7 +131,7 @@ impl Document {
     fn of(document: &Json) -> Result<Self, String> {
         let others = match part(document, "default_strategy")? {
             Some(strategy) => service(strategy)?,
-            None => Strategy::share(DEFAULT_PROBABILITY),
+            None => SamplingStrategy::share(DEFAULT_PROBABILITY),
         };
         let mut services = HashMap::new();
         for strategy in list(document, "service_strategies")? {
@@ -142,14 +143,14 @@ impl Document {
     }
 
     /// Returns the strategy for `service`.
-    pub(super) fn strategy(&self, service: &str) -> Strategy {
+    pub(super) fn strategy(&self, service: &str) -> SamplingStrategy {
         self.services.get(service).unwrap_or(&self.others).clone()
     }
 }
 
 /// Adds the default per-operation rules that a service does not override. A purely rate-limited
 /// service inherits none.
-fn inherit(service: &mut Strategy, others: &Strategy) {
+fn inherit(service: &mut SamplingStrategy, others: &SamplingStrategy) {
     let Some(usual) = &others.operations else {
         return;
     };
@@ -162,8 +163,8 @@ fn inherit(service: &mut Strategy, others: &Strategy) {
                 .filter(|rule| !named.contains(&rule.name));
             own.rules.extend(missing.cloned());
         }
-        (None, Some(Share { share })) => {
-            service.operations = Some(Operations {
+        (None, Some(ProbabilisticStrategy { share })) => {
+            service.operations = Some(PerOperationStrategies {
                 others: share,
                 ..usual.clone()
             });
@@ -172,15 +173,15 @@ fn inherit(service: &mut Strategy, others: &Strategy) {
     }
 }
 
-fn service(strategy: &Json) -> Result<Strategy, String> {
+fn service(strategy: &Json) -> Result<SamplingStrategy, String> {
     let mut found = rule(strategy)?;
     let rules = list(strategy, "operation_strategies")?;
     if rules.is_empty() {
         return Ok(found);
     }
-    let mut operations = Operations {
+    let mut operations = PerOperationStrategies {
         others: found.share.map_or(DEFAULT_PROBABILITY, |share| share.share),
-        ..Operations::default()
+        ..PerOperationStrategies::default()
     };
     for strategy in rules {
         let (name, share) = (text(strategy, "operation")?, rule(strategy)?.share);
@@ -193,13 +194,13 @@ fn service(strategy: &Json) -> Result<Strategy, String> {
             continue;
         }
         let name = name.to_owned();
-        operations.rules.push(Operation { name, share });
+        operations.rules.push(OperationStrategy { name, share });
     }
     found.operations = Some(operations);
     Ok(found)
 }
 
-fn rule(strategy: &Json) -> Result<Strategy, String> {
+fn rule(strategy: &Json) -> Result<SamplingStrategy, String> {
     let parameter = match &strategy["param"] {
         Json::Null => 0.0,
         parameter => parameter
@@ -207,13 +208,13 @@ fn rule(strategy: &Json) -> Result<Strategy, String> {
             .ok_or_else(|| format!("param must be a number, not {parameter}"))?,
     };
     Ok(match text(strategy, "type")? {
-        "probabilistic" => Strategy::share(parameter),
-        "ratelimiting" => Strategy {
-            kind: Kind::RateLimiting.into(),
-            rate: Some(Rate {
+        "probabilistic" => SamplingStrategy::share(parameter),
+        "ratelimiting" => SamplingStrategy {
+            kind: StrategyKind::RateLimiting.into(),
+            rate: Some(RateLimitingStrategy {
                 per_second: parameter as i32,
             }),
-            ..Strategy::default()
+            ..SamplingStrategy::default()
         },
         other => {
             tracing::warn!(
@@ -221,7 +222,7 @@ fn rule(strategy: &Json) -> Result<Strategy, String> {
                 "unknown strategy type, expected probabilistic or ratelimiting; sampling with \
                  probability 0.001"
             );
-            Strategy::share(DEFAULT_PROBABILITY)
+            SamplingStrategy::share(DEFAULT_PROBABILITY)
         }
     })
 }
@@ -299,7 +300,7 @@ mod tests {
 
     #[test]
     fn services_inherit_operation_strategies() {
-        let document = Document::read(DOCUMENT.as_bytes()).unwrap();
+        let document = StrategyDocument::read(DOCUMENT.as_bytes()).unwrap();
         let rate = json!({
             "strategyType": "RATE_LIMITING",
             "rateLimitingSampling": {"maxTracesPerSecond": 5},
@@ -321,15 +322,21 @@ mod tests {
             let strategy = document.strategy(service);
             assert_eq!(strategy.to_json(), expected, "{service}");
             let sent = strategy.encode_to_vec();
-            assert_eq!(Strategy::decode(&*sent).unwrap(), strategy, "{service}");
+            assert_eq!(
+                SamplingStrategy::decode(&*sent).unwrap(),
+                strategy,
+                "{service}"
+            );
         }
     }
 
     #[test]
     fn defaults_to_one_in_a_thousand() {
         for text in ["null", "{}", r#"{"service_strategies": null}"#] {
-            let strategy = Document::read(text.as_bytes()).unwrap().strategy("a");
-            assert_eq!(strategy, Strategy::share(0.001), "{text}");
+            let strategy = StrategyDocument::read(text.as_bytes())
+                .unwrap()
+                .strategy("a");
+            assert_eq!(strategy, SamplingStrategy::share(0.001), "{text}");
         }
     }
 
@@ -348,7 +355,7 @@ mod tests {
                 "must be a number",
             ),
         ] {
-            let error = Document::read(text.as_bytes()).unwrap_err();
+            let error = StrategyDocument::read(text.as_bytes()).unwrap_err();
             assert!(error.contains(why), "{text}: {error}");
         }
     }

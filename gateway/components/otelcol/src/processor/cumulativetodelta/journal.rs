@@ -16,7 +16,7 @@ use engine::{
     delivery::{body_of, record_of},
     graph::ComponentContext,
 };
-use protos::{Deltas, First, Latest};
+use protos::{DeltaState, FirstPointPolicy, LatestPoints};
 use tokio::{
     sync::OnceCell,
     time::{sleep, timeout},
@@ -37,18 +37,18 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 
 /// The journals of all tenants, opened on first use.
 #[derive(Default)]
-pub(super) struct Journals(Mutex<HashMap<Tenant, Arc<OnceCell<Journal>>>>);
+pub(super) struct TenantJournals(Mutex<HashMap<Tenant, Arc<OnceCell<CumulativeJournal>>>>);
 
 /// The journal of one tenant.
 #[derive(Clone, Debug)]
-pub(super) struct Journal {
+pub(super) struct CumulativeJournal {
     key: QueueKey,
     queue: wal::Queue,
     /// When the journal was created, as Unix time in nanoseconds.
     begun: u64,
 }
 
-impl Journals {
+impl TenantJournals {
     /// Returns a tenant's journal. On first use, its values are loaded into `deltas`.
     ///
     /// # Errors
@@ -57,13 +57,13 @@ impl Journals {
         &self,
         ctx: &ComponentContext,
         tenant: &Tenant,
-        deltas: &Arc<Mutex<Deltas>>,
-    ) -> Result<Journal, Refusal> {
+        deltas: &Arc<Mutex<DeltaState>>,
+    ) -> Result<CumulativeJournal, Refusal> {
         let place = lock(&self.0).entry(tenant.clone()).or_default().clone();
         let journal = place.get_or_try_init(|| async {
-            let journal = Journal::open(ctx, tenant).await?;
+            let journal = CumulativeJournal::open(ctx, tenant).await?;
             let (latest, _) = journal.read().await?;
-            lock(deltas).convert(&latest.encode(), First::Dropped, |_| true);
+            lock(deltas).convert(&latest.encode(), FirstPointPolicy::Dropped, |_| true);
             Ok(journal)
         });
         let journal = journal.await.cloned();
@@ -95,7 +95,7 @@ impl Journals {
     }
 }
 
-impl Journal {
+impl CumulativeJournal {
     async fn open(ctx: &ComponentContext, tenant: &Tenant) -> Result<Self, String> {
         let key = QueueKey {
             signal: Signal::Metrics,
@@ -133,8 +133,8 @@ impl Journal {
     }
 
     /// Returns the last data point of each series, and the positions of all records.
-    async fn read(&self) -> Result<(Latest, Vec<wal::Position>), String> {
-        let (mut latest, mut records) = (Latest::default(), Vec::new());
+    async fn read(&self) -> Result<(LatestPoints, Vec<wal::Position>), String> {
+        let (mut latest, mut records) = (LatestPoints::default(), Vec::new());
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
         while (records.len() as u64) < self.queue.pending_records() {
             let Ok(entry) = timeout(READ_WAIT, reader.next()).await else {
@@ -208,7 +208,7 @@ mod tests {
         let ctx =
             ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services.clone());
         let (log, tenant) = (services.log(), Tenant::default());
-        let journal = Journal::open(&ctx, &tenant).await.unwrap();
+        let journal = CumulativeJournal::open(&ctx, &tenant).await.unwrap();
         for (names, value) in [(&["a", "b"][..], 1), (&["a"], 2), (&["a"], 3)] {
             let staged = journal.stage(&tenant, totals(names, value, value as u64));
             let appends = staged

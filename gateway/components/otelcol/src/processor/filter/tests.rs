@@ -10,9 +10,9 @@ fn arguments(text: &str) -> Result<Arguments, String> {
 
 /// Returns the filtered request, or `None` if nothing is dropped.
 fn left(text: &str, signal: Signal, request: &Value) -> Option<Value> {
-    let rules = Rules::new(&arguments(text).unwrap(), "example").unwrap();
+    let rules = FilterRules::new(&arguments(text).unwrap(), "example").unwrap();
     let body = json::to_protobuf(signal, request.to_string().as_bytes(), &Budget::default());
-    let left = rules.apply(signal, &body.unwrap(), &Client::default());
+    let left = rules.apply(signal, &body.unwrap(), &ClientInfo::default());
     left.unwrap().map(|body| {
         let json = json::from_protobuf(signal, &body).unwrap();
         serde_json::from_str(&json).unwrap()
@@ -90,7 +90,7 @@ fn deprecated_and_current_blocks_are_equivalent() {
         let left = left(text, Signal::Traces, &traces());
         assert_eq!(names(left.as_ref(), "name"), expected, "{text}");
     }
-    let nothing = "traces { span = [`name == \"nobody\"`] }";
+    let nothing = "traces { span = [`name == \"unmatched\"`] }";
     assert_eq!(left(nothing, Signal::Traces, &traces()), None);
 }
 

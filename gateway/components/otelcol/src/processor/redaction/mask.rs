@@ -15,7 +15,7 @@ static LINES: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(".*").expect("the regular expression is valid"));
 
 #[derive(Clone, Debug)]
-pub(super) enum Mask {
+pub(super) enum MaskFunction {
     Stars,
     Md5,
     Sha1,
@@ -24,13 +24,14 @@ pub(super) enum Mask {
     HmacSha512(Secret),
 }
 
-impl Mask {
+impl MaskFunction {
     /// Selects the mask by its case-insensitive hash name.
     pub(super) fn new(function: &str, key: Option<&Secret>) -> Result<Self, ArgumentError> {
         let needs = |bytes: usize| {
             let key = key.filter(|key| key.expose().len() >= bytes);
             let reason = || format!("must have at least {bytes} bytes for {function}");
-            key.cloned().ok_or_else(|| ("hmac_key", reason()))
+            key.cloned()
+                .ok_or_else(|| ArgumentError::new("hmac_key", reason()))
         };
         match &*function.to_ascii_lowercase() {
             "" => Ok(Self::Stars),
@@ -41,7 +42,7 @@ impl Mask {
             "hmac-sha512" => needs(64).map(Self::HmacSha512),
             _ => {
                 let reason = "must be md5, sha1, sha3, hmac-sha256, hmac-sha512 or empty";
-                Err(("hash_function", reason.to_owned()))
+                Err(ArgumentError::new("hash_function", reason))
             }
         }
     }

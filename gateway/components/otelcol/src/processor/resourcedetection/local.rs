@@ -5,9 +5,9 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value as Json;
 
 use super::{
-    found::{DetectedAttributes, DetectionError},
+    detected::{DetectedAttributes, DetectionError},
     host_env::HostEnvironment,
-    toggles::{Toggles, attribute_catalog},
+    toggles::{AttributeToggles, attribute_catalog},
 };
 
 attribute_catalog! {
@@ -125,16 +125,17 @@ pub(super) struct ConsulBlock {
     token: Option<syntax::Secret>,
     /// Selects the attributes to add.
     #[block(default)]
-    pub(super) resource_attributes: Toggles<Consul>,
+    pub(super) resource_attributes: AttributeToggles<Consul>,
 }
 
 pub(super) async fn consul(host_env: &HostEnvironment, block: &ConsulBlock) -> Detected {
     let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     let address = given(&block.address).or_else(|| host_env.variable("CONSUL_HTTP_ADDR"));
     let address = address.unwrap_or_else(|| "127.0.0.1:8500".to_owned());
-    let address = match address.contains("://") {
-        true => address,
-        false => format!("http://{address}"),
+    let address = if address.contains("://") {
+        address
+    } else {
+        format!("http://{address}")
     };
     let token = block.token.as_ref().and_then(|token| given(token.expose()));
     let token = token.or_else(|| host_env.variable("CONSUL_HTTP_TOKEN"));

@@ -7,9 +7,9 @@ use hickory_resolver::proto::rr::{RData, RecordType};
 use protos::edit::Encoded;
 
 use super::{
-    found::{DetectedAttributes, DetectionError},
+    detected::{DetectedAttributes, DetectionError},
     host_env::HostEnvironment,
-    toggles::{Toggles, attribute_catalog},
+    toggles::{AttributeToggles, attribute_catalog},
 };
 
 attribute_catalog! {
@@ -29,7 +29,7 @@ pub(super) struct SystemBlock {
     hostname_sources: Vec<NameSource>,
     /// Selects the attributes to add.
     #[block(default)]
-    pub(super) resource_attributes: Toggles<System>,
+    pub(super) resource_attributes: AttributeToggles<System>,
 }
 
 /// A source of the host name.
@@ -67,7 +67,7 @@ pub(super) async fn system(
     let id = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
     let id = id.iter().find_map(|path| host_env.file(path).ok());
     found.add_known("host.id", id.as_deref().map(str::trim));
-    let release = Release::read(host_env);
+    let release = OsRelease::read(host_env);
     found.add_known("os.name", release.value("ID"));
     found.add_known("os.version", release.version(host_env));
     let kernel = rustix::system::uname();
@@ -166,9 +166,9 @@ fn architecture() -> &'static str {
 }
 
 /// `/etc/os-release`.
-struct Release(String);
+struct OsRelease(String);
 
-impl Release {
+impl OsRelease {
     fn read(host_env: &HostEnvironment) -> Self {
         let file = host_env.file("/etc/os-release");
         Self(

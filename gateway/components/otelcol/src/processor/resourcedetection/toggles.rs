@@ -60,12 +60,12 @@ pub(super) use attribute_catalog;
 
 /// The enabled attributes of a detector.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Toggles<C> {
+pub(super) struct AttributeToggles<C> {
     added: Vec<&'static str>,
     of: PhantomData<C>,
 }
 
-impl<C: AttributeCatalog> Toggles<C> {
+impl<C: AttributeCatalog> AttributeToggles<C> {
     /// Whether an attribute is enabled. Attributes without a toggle always are.
     pub(super) fn has(&self, attribute: &str) -> bool {
         let can_be_chosen = C::ATTRIBUTES.iter().any(|(name, _)| *name == attribute);
@@ -75,7 +75,7 @@ impl<C: AttributeCatalog> Toggles<C> {
 
 /// Enables or disables one attribute.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct Toggle {
+pub(super) struct AttributeToggle {
     /// Whether to add the attribute.
     #[attr]
     enabled: bool,
@@ -83,11 +83,12 @@ pub(super) struct Toggle {
 
 pub(super) fn attributes_schema<C: AttributeCatalog>() -> Schema {
     let field = |(name, is_added): &(&str, bool)| {
-        let doc = match is_added {
-            true => "Enabled by default.",
-            false => "Disabled by default.",
+        let doc = if *is_added {
+            "Enabled by default."
+        } else {
+            "Disabled by default."
         };
-        Field::block::<Toggle>(name, doc, false, 0)
+        Field::block::<AttributeToggle>(name, doc, false, 0)
     };
     Schema {
         doc: "Selects the attributes to add.",
@@ -95,7 +96,7 @@ pub(super) fn attributes_schema<C: AttributeCatalog>() -> Schema {
     }
 }
 
-impl<C: AttributeCatalog> Arguments for Toggles<C> {
+impl<C: AttributeCatalog> Arguments for AttributeToggles<C> {
     fn schema() -> &'static Schema {
         C::attributes_schema()
     }
@@ -103,7 +104,7 @@ impl<C: AttributeCatalog> Arguments for Toggles<C> {
     fn from_fields(fields: &mut Fields<'_, '_>) -> Option<Self> {
         let mut added = Vec::new();
         for (name, is_added) in C::ATTRIBUTES {
-            let toggle = fields.optional_block::<Toggle>(name)?;
+            let toggle = fields.optional_block::<AttributeToggle>(name)?;
             if toggle.map_or(*is_added, |toggle| toggle.enabled) {
                 added.push(*name);
             }
@@ -119,7 +120,7 @@ impl<C: AttributeCatalog> Arguments for Toggles<C> {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct DetectorBlock<C> {
     pub(super) fail_on_missing_metadata: bool,
-    pub(super) resource_attributes: Toggles<C>,
+    pub(super) resource_attributes: AttributeToggles<C>,
 }
 
 /// The argument that only some blocks have.
@@ -138,7 +139,7 @@ pub(super) fn block_schema<C: AttributeCatalog>() -> Schema {
         ));
     }
     let doc = "Selects the attributes to add.";
-    fields.push(Field::block::<Toggles<C>>(
+    fields.push(Field::block::<AttributeToggles<C>>(
         "resource_attributes",
         doc,
         false,

@@ -28,8 +28,19 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 /// The size of a decision: a trace ID and a sampled flag.
 const DECISION_BYTES: usize = size_of::<TraceId>() + 1;
 
+/// The journal of decisions cannot be opened, read or written.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum JournalError {
+    #[error(transparent)]
+    Wal(#[from] wal::Error),
+    #[error(transparent)]
+    Commit(#[from] wal::CommitError),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
 #[derive(Debug)]
-pub(super) struct Journal {
+pub(super) struct DecisionJournal {
     log: wal::Wal,
     queue: wal::Queue,
     /// Distinguishes this journal's pages from those of an adopted WAL, whose positions are
@@ -41,7 +52,7 @@ pub(super) struct Journal {
     is_resumed: bool,
     /// Provides the positions of written pages.
     reader: wal::Reader,
-    pages: VecDeque<Page>,
+    pages: VecDeque<JournalPage>,
     /// The number of decisions in all pages.
     decisions: usize,
     /// The number of decisions to retain for late spans.
@@ -50,14 +61,14 @@ pub(super) struct Journal {
 
 /// The in-memory summary of a page.
 #[derive(Clone, Copy, Debug)]
-struct Page {
+struct JournalPage {
     position: wal::Position,
     /// The last span record read when the page was written.
     read: wal::Position,
     decisions: usize,
 }
 
-impl Journal {
+impl DecisionJournal {
     /// Opens a journal and recovers its decisions.
     ///
     /// # Errors
@@ -66,7 +77,7 @@ impl Journal {
         log: &wal::Wal,
         name: String,
         keep: usize,
-    ) -> Result<(Self, RecoveredDecisions), String> {
+    ) -> Result<(Self, RecoveredDecisions), JournalError> {
         let opened = {
             let log = log.clone();
             // Creating a queue does an fsync.
@@ -75,9 +86,9 @@ impl Journal {
                 Ok::<_, wal::Error>((queue, log.tally(&name)?))
             })
         };
-        let opened = opened.await.map_err(|error| error.to_string())?;
-        let (queue, mark) = opened.map_err(|error| error.to_string())?;
-        let reader = queue.reader().map_err(|error| error.to_string())?;
+        let opened = opened.await?;
+        let (queue, mark) = opened?;
+        let reader = queue.reader()?;
         let unmarked = Some(mark.clone()).filter(|mark| mark.get() == 0);
         let mut journal = Self {
             log: log.clone(),
@@ -97,13 +108,13 @@ impl Journal {
         Ok((journal, recovered))
     }
 
-    async fn read(&mut self) -> Result<RecoveredDecisions, String> {
+    async fn read(&mut self) -> Result<RecoveredDecisions, JournalError> {
         let (mut recovered, mut last) = (RecoveredDecisions::default(), wal::Position::default());
         while (self.pages.len() as u64) < self.queue.pending_records() {
             let Ok(entry) = timeout(READ_WAIT, self.reader.next()).await else {
                 continue;
             };
-            let entry = entry.map_err(|error| error.to_string())?;
+            let entry = entry?;
             let (mark, read, decisions) = decode(entry.record.payload);
             let is_own = mark == self.mark;
             if is_own {
@@ -120,7 +131,7 @@ impl Journal {
 
     fn add(&mut self, position: wal::Position, read: wal::Position, decisions: usize) {
         self.decisions += decisions;
-        self.pages.push_back(Page {
+        self.pages.push_back(JournalPage {
             position,
             read,
             decisions,
@@ -135,7 +146,7 @@ impl Journal {
         &mut self,
         read: wal::Position,
         decisions: &[(TraceId, bool)],
-    ) -> Result<(), String> {
+    ) -> Result<(), JournalError> {
         let empty = self.is_resumed.then(Default::default);
         let pages = empty.into_iter().chain([(read, decisions)]);
         let append = |(read, decisions): (_, &[_])| wal::Append {
@@ -150,11 +161,11 @@ impl Journal {
         let mark = self.unmarked.iter().map(|place| (place.clone(), self.mark));
         let appends = pages.clone().map(append).collect();
         let committed = self.log.commit_counting(appends, mark.collect());
-        committed.await.map_err(|error| error.to_string())?;
+        committed.await?;
         (self.unmarked, self.is_resumed) = (None, false);
         for (read, decisions) in pages {
             let entry = self.reader.next().await;
-            let entry = entry.map_err(|error| error.to_string())?;
+            let entry = entry?;
             self.add(entry.position, read, decisions.len());
         }
         Ok(())
@@ -218,7 +229,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         for (run_number, expected) in [(0, 0), (1, 3), (2, 3)] {
             let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
-            let opened = Journal::open(&log, "journal/x:".to_owned(), 2).await;
+            let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
             let (mut journal, recovered) = opened.unwrap();
             assert_eq!(recovered.decisions.len(), expected, "run {run_number}");
             if run_number == 0 {
@@ -241,7 +252,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let open = async || {
-            Journal::open(&log, "journal/x:".to_owned(), 2)
+            DecisionJournal::open(&log, "journal/x:".to_owned(), 2)
                 .await
                 .unwrap()
         };
@@ -265,7 +276,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         for run_number in 0..2 {
             let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
-            let opened = Journal::open(&log, "journal/x:".to_owned(), 2).await;
+            let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
             let (mut journal, recovered) = opened.unwrap();
             if run_number == 0 {
                 journal.note(at(10), &[(id(1), true)]).await.unwrap();
@@ -286,7 +297,7 @@ mod tests {
     async fn trim_keeps_needed_pages_and_enough_decisions() {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
-        let opened = Journal::open(&log, "journal/x:".to_owned(), 2).await;
+        let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
         let (mut journal, _) = opened.unwrap();
         for number in 1..=6 {
             journal

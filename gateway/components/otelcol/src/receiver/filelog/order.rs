@@ -2,11 +2,25 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, fs, time::SystemTime};
 
+use common::ArgumentError;
 use engine::relabel::search;
 use jiff::tz::TimeZone;
 use ottl::TimeFormat;
 use regex::Regex;
 use syntax::pattern::group_name;
+
+/// The ordering criteria are invalid. The message follows the name of the argument.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OrderError {
+    #[error(transparent)]
+    Pattern(#[from] engine::relabel::PatternError),
+    #[error("has the regex_key {0:?}, which is not a group of regex")]
+    UnknownGroup(String),
+    #[error("failed to load location {0}")]
+    Location(String),
+    #[error(transparent)]
+    Layout(#[from] ottl::TimeFormatError),
+}
 
 /// Reads only the first matching files in a given order.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -67,21 +81,21 @@ pub(super) enum SortType {
 }
 
 /// Compiled ordering criteria.
-pub(super) struct Order {
+pub(super) struct FileOrder {
     regex: Option<Regex>,
-    group: Option<Group>,
+    group: Option<FileGroup>,
     most: usize,
-    sorts: Vec<(Sort, bool)>,
+    sorts: Vec<(SortRule, bool)>,
 }
 
-enum Group {
+enum FileGroup {
     /// By this named group of `regex`.
     Named(String),
     /// By the first group of a separate expression.
     Other(Regex),
 }
 
-enum Sort {
+enum SortRule {
     Numeric(String),
     Lexicographic(String),
     Timestamp(String, TimeFormat, TimeZone),
@@ -89,25 +103,26 @@ enum Sort {
 }
 
 #[derive(Clone, Debug, PartialEq, PartialOrd)]
-enum Key {
+enum SortKey {
     Number(i64),
     Text(String),
     Time(SystemTime),
 }
 
 impl OrderingCriteria {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.top_n < 0 {
-            return Err(("top_n", "must not be negative".to_owned()));
+            return Err(ArgumentError::new("top_n", "must not be negative"));
         }
-        self.order().map(drop).map_err(|why| ("sort_by", why))
+        self.order()
+            .map(drop)
+            .map_err(|why| ArgumentError::new("sort_by", why))
     }
 
-    pub(super) fn order(&self) -> Result<Order, String> {
-        let compile = |source: &str| search(source).map_err(|error| error.to_string());
+    pub(super) fn order(&self) -> Result<FileOrder, OrderError> {
         let regex = match self.regex.as_str() {
             "" => None,
-            source => Some(compile(source)?),
+            source => Some(search(source)?),
         };
         let names: Vec<&str> = regex
             .iter()
@@ -119,28 +134,26 @@ impl OrderingCriteria {
             let key = sort.regex_key.clone();
             let is_known = names.contains(&key.as_str()) || sort.sort_type == SortType::Modified;
             if !is_known {
-                return Err(format!(
-                    "has the regex_key {key:?}, which is not a group of regex"
-                ));
+                return Err(OrderError::UnknownGroup(key));
             }
             let made = match sort.sort_type {
-                SortType::Numeric => Sort::Numeric(key),
-                SortType::Lexicographic => Sort::Lexicographic(key),
-                SortType::Modified => Sort::Modified,
+                SortType::Numeric => SortRule::Numeric(key),
+                SortType::Lexicographic => SortRule::Lexicographic(key),
+                SortType::Modified => SortRule::Modified,
                 SortType::Timestamp => {
                     let zone = TimeZone::get(&sort.location)
-                        .map_err(|_| format!("failed to load location {}", sort.location))?;
-                    Sort::Timestamp(key, TimeFormat::new(&sort.layout)?, zone)
+                        .map_err(|_| OrderError::Location(sort.location.clone()))?;
+                    SortRule::Timestamp(key, TimeFormat::new(&sort.layout)?, zone)
                 }
             };
             Ok((made, sort.ascending))
         });
         let group = match self.group_by.as_str() {
             "" => None,
-            name if names.contains(&name) => Some(Group::Named(name.to_owned())),
-            source => Some(Group::Other(compile(source)?)),
+            name if names.contains(&name) => Some(FileGroup::Named(name.to_owned())),
+            source => Some(FileGroup::Other(search(source)?)),
         };
-        Ok(Order {
+        Ok(FileOrder {
             sorts: sorts.collect::<Result<_, _>>()?,
             group,
             // As in the Collector, 0 means 1.
@@ -150,12 +163,12 @@ impl OrderingCriteria {
     }
 }
 
-impl Order {
+impl FileOrder {
     /// Returns the first paths of each group.
     pub(super) fn choose(&self, paths: Vec<String>) -> Vec<String> {
-        let mut groups: BTreeMap<String, Vec<(Vec<Key>, String)>> = BTreeMap::new();
+        let mut groups: BTreeMap<String, Vec<(Vec<SortKey>, String)>> = BTreeMap::new();
         for path in paths {
-            let keys: Option<Vec<Key>> = self
+            let keys: Option<Vec<SortKey>> = self
                 .sorts
                 .iter()
                 .map(|(sort, _)| self.key(sort, &path))
@@ -192,8 +205,8 @@ impl Order {
     fn group(&self, path: &str) -> String {
         let found = match &self.group {
             None => None,
-            Some(Group::Named(name)) => self.part(name, path),
-            Some(Group::Other(regex)) => {
+            Some(FileGroup::Named(name)) => self.part(name, path),
+            Some(FileGroup::Other(regex)) => {
                 let found = regex.captures(path);
                 found.and_then(|found| Some(found.get(1)?.as_str()))
             }
@@ -201,14 +214,14 @@ impl Order {
         found.unwrap_or_default().to_owned()
     }
 
-    fn key(&self, sort: &Sort, path: &str) -> Option<Key> {
+    fn key(&self, sort: &SortRule, path: &str) -> Option<SortKey> {
         Some(match sort {
-            Sort::Numeric(name) => Key::Number(self.part(name, path)?.parse().ok()?),
-            Sort::Lexicographic(name) => Key::Text(self.part(name, path)?.to_owned()),
-            Sort::Timestamp(name, format, zone) => {
-                Key::Number(format.nanoseconds(self.part(name, path)?, zone).ok()?)
+            SortRule::Numeric(name) => SortKey::Number(self.part(name, path)?.parse().ok()?),
+            SortRule::Lexicographic(name) => SortKey::Text(self.part(name, path)?.to_owned()),
+            SortRule::Timestamp(name, format, zone) => {
+                SortKey::Number(format.nanoseconds(self.part(name, path)?, zone).ok()?)
             }
-            Sort::Modified => Key::Time(fs::metadata(path).ok()?.modified().ok()?),
+            SortRule::Modified => SortKey::Time(fs::metadata(path).ok()?.modified().ok()?),
         })
     }
 }

@@ -5,14 +5,14 @@ use bytes::Bytes;
 use engine::batch::{
     Batch, ConsumeFuture, Consumer, Context, Metadata, Otlp, Payload, Refusal, Staged, Tenant,
 };
-use kafka::{cluster::Partition, records::Record};
+use kafka::{cluster::PartitionId, records::ConsumedRecord};
 
 /// The metadata keys for a record's position, named as in the Collector.
 const POSITION_KEYS: [&str; 3] = ["kafka.topic", "kafka.partition", "kafka.offset"];
 
 /// Returns the tenant in a record's `header`. The producer cannot be told about an invalid name, so
 /// such a name is sanitized instead of refused.
-pub(super) fn tenant(record: &Record, header: &str) -> Tenant {
+pub(super) fn tenant(record: &ConsumedRecord, header: &str) -> Tenant {
     let mut headers = record.headers.iter();
     let found = headers.find(|(name, _)| !header.is_empty() && name.eq_ignore_ascii_case(header));
     found.map_or_else(Tenant::default, |(_, value)| {
@@ -21,7 +21,7 @@ pub(super) fn tenant(record: &Record, header: &str) -> Tenant {
 }
 
 /// Returns a record's headers and position as metadata.
-pub(super) fn metadata(partition: &Partition, record: &Record) -> Metadata {
+pub(super) fn metadata(partition: &PartitionId, record: &ConsumedRecord) -> Metadata {
     // Kafka allows any header name, so a producer could otherwise forge the position, or a login
     // (`:auth.username`).
     let is_reserved = |name: &str| {
@@ -46,12 +46,12 @@ pub(super) fn metadata(partition: &Partition, record: &Record) -> Metadata {
 pub(super) struct RecordGroup {
     /// The records' OTLP requests. Concatenated requests are a valid request.
     pub(super) body: Vec<u8>,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<GroupedRecord>,
 }
 
 /// One record in a [`RecordGroup`].
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct GroupedRecord {
     bytes: usize,
     items: u64,
     metadata: Metadata,
@@ -62,7 +62,7 @@ impl RecordGroup {
     /// body unchanged.
     pub(super) fn push(&mut self, request: &[u8], items: u64, metadata: Metadata) {
         self.body.extend_from_slice(request);
-        self.parts.push(Part {
+        self.parts.push(GroupedRecord {
             bytes: request.len(),
             items,
             metadata,
@@ -72,7 +72,7 @@ impl RecordGroup {
 
 /// Splits the batch of a [`RecordGroup`] into one batch per record.
 pub(super) struct PerRecord<C> {
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<GroupedRecord>,
     pub(super) next: C,
 }
 
@@ -117,19 +117,19 @@ mod tests {
 
     use super::*;
 
-    fn record(offset: i64, headers: &[(&str, &'static str)]) -> Record {
+    fn record(offset: i64, headers: &[(&str, &'static str)]) -> ConsumedRecord {
         let headers = headers.iter();
-        Record {
+        ConsumedRecord {
             offset,
             headers: headers
                 .map(|(name, value)| ((*name).to_owned(), Bytes::from(*value)))
                 .collect(),
-            ..Record::default()
+            ..ConsumedRecord::default()
         }
     }
 
-    fn partition() -> Partition {
-        Partition {
+    fn partition() -> PartitionId {
+        PartitionId {
             topic: "logs".into(),
             number: 3,
         }
@@ -161,9 +161,9 @@ mod tests {
 
     /// Records the offset and body of each batch, and refuses the body `bad`.
     #[derive(Default)]
-    struct Recorder(Mutex<Vec<(String, Bytes)>>);
+    struct BatchRecorder(Mutex<Vec<(String, Bytes)>>);
 
-    impl Consumer for Recorder {
+    impl Consumer for BatchRecorder {
         fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
             Box::pin(async move {
                 let body = batch.payload.otlp()?.bytes().unwrap();
@@ -193,7 +193,7 @@ mod tests {
         };
         let consumer = PerRecord {
             parts: group.parts,
-            next: Recorder::default(),
+            next: BatchRecorder::default(),
         };
         assert_eq!(consumer.consume(batch).await.unwrap().rejected, 1);
         let expected = [

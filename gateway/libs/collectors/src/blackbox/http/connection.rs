@@ -31,12 +31,44 @@ use url::Url;
 use super::{
     super::{
         address,
-        report::Report,
+        report::ProbeReport,
         tcp,
-        tls::{Handshake, TlsSettings, encrypt},
+        tls::{HandshakeResult, TlsError, TlsSettings, encrypt},
     },
-    proxy::ProxySettings,
+    proxy::{ProxyError, ProxySettings},
 };
+use crate::BoxError;
+
+/// Connecting to a server or sending a request failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectionError {
+    #[error(transparent)]
+    Lookup(#[from] address::LookupError),
+    #[error("no address to connect to")]
+    NoAddress,
+    #[error(transparent)]
+    Socket(#[from] tcp::SocketError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error(transparent)]
+    ProxySettings(#[from] ProxyError),
+    #[error("proxy {proxy}: {source}")]
+    Proxy { proxy: String, source: Box<Self> },
+    #[error("invalid URL")]
+    InvalidUrl,
+    #[error("invalid tunnel destination {host}:{port}")]
+    TunnelDestination { host: String, port: u16 },
+    #[error(transparent)]
+    Tunnel(BoxError),
+    #[error("HTTP handshake failed: {0}")]
+    Handshake(#[source] hyper::Error),
+    #[error("invalid request URI {0:?}")]
+    RequestUri(String),
+    #[error("invalid Host header {0:?}")]
+    HostHeader(String),
+    #[error("the request failed: {0}")]
+    Request(#[source] hyper::Error),
+}
 
 pub(super) trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
@@ -44,16 +76,16 @@ type Stream = Box<dyn ReadWrite>;
 
 /// Connection settings of an HTTP probe.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Dialer<'a> {
+pub(super) struct ProbeDialer<'a> {
     pub(super) tls: &'a TlsSettings,
     pub(super) proxy: ProxySettings<'a>,
     pub(super) offers_http2: bool,
 }
 
 /// A connection for one request.
-pub(super) struct Connection {
-    sender: Sender,
-    pub(super) handshake: Option<Handshake>,
+pub(super) struct ProbeConnection {
+    sender: RequestSender,
+    pub(super) handshake: Option<HandshakeResult>,
     /// Time to connect, excluding TLS.
     pub(super) connect: Duration,
     pub(super) tls: Duration,
@@ -66,12 +98,12 @@ pub(super) struct Connection {
 /// hyper's default is 100. Go limits only the total size of the headers.
 const MAX_RESPONSE_HEADERS: usize = 4096;
 
-enum Sender {
+enum RequestSender {
     Http1(http1::SendRequest<Full<Bytes>>),
     Http2(http2::SendRequest<Full<Bytes>>),
 }
 
-impl Dialer<'_> {
+impl ProbeDialer<'_> {
     /// Connects to the first reachable address for `url`. `name` is the name to verify the
     /// certificate against.
     pub(super) async fn open(
@@ -79,8 +111,8 @@ impl Dialer<'_> {
         url: &Url,
         addresses: &[SocketAddr],
         name: &str,
-        report: &mut Report,
-    ) -> Result<Connection, String> {
+        report: &mut ProbeReport,
+    ) -> Result<ProbeConnection, ConnectionError> {
         let begun = Instant::now();
         let route = self.proxy.route(url)?;
         let is_secure = url.scheme() == "https";
@@ -90,7 +122,10 @@ impl Dialer<'_> {
         let stream: Stream = match &route {
             None => Box::new(connect_any(addresses, url).await?),
             Some(route) => {
-                let failed = |why: String| format!("proxy {}: {why}", route.uri());
+                let failed = |why| ConnectionError::Proxy {
+                    proxy: route.uri().to_string(),
+                    source: Box::new(why),
+                };
                 let proxy = self.connect_proxy(route.uri()).await.map_err(failed)?;
                 match &forwarder {
                     Some(_) => proxy,
@@ -106,9 +141,10 @@ impl Dialer<'_> {
         let (stream, handshake) = if !is_secure {
             (stream, None)
         } else {
-            let protocols: &[&str] = match self.offers_http2 {
-                true => &["h2", "http/1.1"],
-                false => &["http/1.1"],
+            let protocols: &[&str] = if self.offers_http2 {
+                &["h2", "http/1.1"]
+            } else {
+                &["http/1.1"]
             };
             let (stream, handshake) = encrypt(stream, self.tls, name, protocols, report).await?;
             (Box::new(stream) as Stream, Some(handshake))
@@ -119,7 +155,7 @@ impl Dialer<'_> {
             None => Duration::ZERO,
         };
         let (sender, driver) = http_handshake(stream, is_http2).await?;
-        Ok(Connection {
+        Ok(ProbeConnection {
             sender,
             handshake,
             connect,
@@ -129,11 +165,11 @@ impl Dialer<'_> {
         })
     }
 
-    async fn connect_proxy(&self, proxy: &Uri) -> Result<Stream, String> {
+    async fn connect_proxy(&self, proxy: &Uri) -> Result<Stream, ConnectionError> {
         let url: Url = proxy
             .to_string()
             .parse()
-            .map_err(|_| "invalid URL".to_owned())?;
+            .map_err(|_| ConnectionError::InvalidUrl)?;
         let host = url.host_str().unwrap_or_default();
         let addresses = address::lookup(host.trim_matches(['[', ']'])).await?;
         let stream = connect_any(&addresses, &url).await?;
@@ -141,7 +177,7 @@ impl Dialer<'_> {
             return Ok(Box::new(stream));
         }
         // Discard the metrics about the proxy's certificate.
-        let mut report = Report::default();
+        let mut report = ProbeReport::default();
         let mut settings = self.tls.clone();
         settings.server_name.clear();
         let encrypted = encrypt(stream, &settings, host, &[], &mut report).await?;
@@ -154,7 +190,7 @@ impl Dialer<'_> {
         route: &Intercept,
         place: Uri,
         is_socks: bool,
-    ) -> Result<Stream, String> {
+    ) -> Result<Stream, ConnectionError> {
         let mut reached = Some(TokioIo::new(proxy));
         let connect_any = tower::service_fn(move |_: Uri| {
             let reached = reached
@@ -168,7 +204,9 @@ impl Dialer<'_> {
                 socks = socks.with_auth(name.to_owned(), password.to_owned());
             }
             let opened = socks.call(place).await;
-            return Ok(opened.map_err(|error| error.to_string())?.into_inner());
+            return Ok(opened
+                .map_err(|error| ConnectionError::Tunnel(error.into()))?
+                .into_inner());
         }
         let mut tunnel = Tunnel::new(route.uri().clone(), connect_any);
         if let Some(authorization) = route.basic_auth() {
@@ -176,11 +214,13 @@ impl Dialer<'_> {
         }
         tunnel = tunnel.with_headers(self.proxy.headers()?);
         let opened = tunnel.call(place).await;
-        Ok(opened.map_err(|error| error.to_string())?.into_inner())
+        Ok(opened
+            .map_err(|error| ConnectionError::Tunnel(error.into()))?
+            .into_inner())
     }
 }
 
-impl Connection {
+impl ProbeConnection {
     /// Sends a request and waits for the response headers. `host` is the value of the `Host`
     /// header.
     pub(super) async fn send(
@@ -188,56 +228,57 @@ impl Connection {
         mut request: Request<Full<Bytes>>,
         url: &Url,
         host: &str,
-    ) -> Result<Response<Incoming>, String> {
+    ) -> Result<Response<Incoming>, ConnectionError> {
         let path = match (url.path(), url.query()) {
             (path, None) => path.to_owned(),
             (path, Some(query)) => format!("{path}?{query}"),
         };
         let whole = format!("{}://{host}{path}", url.scheme());
-        let is_whole = self.forwarder.is_some() || matches!(self.sender, Sender::Http2(_));
+        let is_whole = self.forwarder.is_some() || matches!(self.sender, RequestSender::Http2(_));
         let uri = if is_whole { whole } else { path };
-        *request.uri_mut() = uri
-            .parse()
-            .map_err(|_| format!("invalid request URI {uri:?}"))?;
+        *request.uri_mut() = uri.parse().map_err(|_| ConnectionError::RequestUri(uri))?;
         if let Some(authorization) = self.forwarder.as_ref().and_then(Intercept::basic_auth) {
             let headers = request.headers_mut();
             headers.insert(header::PROXY_AUTHORIZATION, authorization.clone());
         }
         let answer = match &mut self.sender {
-            Sender::Http2(sender) => sender.send_request(request).await,
-            Sender::Http1(sender) => {
+            RequestSender::Http2(sender) => sender.send_request(request).await,
+            RequestSender::Http1(sender) => {
                 let host = HeaderValue::from_str(host)
-                    .map_err(|_| format!("invalid Host header {host:?}"))?;
+                    .map_err(|_| ConnectionError::HostHeader(host.to_owned()))?;
                 let headers = request.headers_mut();
                 headers.insert(header::HOST, host);
                 headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
                 sender.send_request(request).await
             }
         };
-        answer.map_err(|error| format!("the request failed: {error}"))
+        answer.map_err(ConnectionError::Request)
     }
 }
 
 /// Connects to the first reachable address.
-async fn connect_any(addresses: &[SocketAddr], url: &Url) -> Result<tokio::net::TcpStream, String> {
+async fn connect_any(
+    addresses: &[SocketAddr],
+    url: &Url,
+) -> Result<tokio::net::TcpStream, ConnectionError> {
     let port = url.port_or_known_default().unwrap_or(match url.scheme() {
         "socks5" | "socks5h" => 1080,
         _ => 80,
     });
-    let mut trouble = "no address to connect to".to_owned();
+    let mut trouble = ConnectionError::NoAddress;
     for address in addresses {
         let mut address = *address;
         address.set_port(port);
         match tcp::connect(address, "").await {
             Ok(stream) => return Ok(stream),
-            Err(why) => trouble = why,
+            Err(error) => trouble = error.into(),
         }
     }
     Err(trouble)
 }
 
 /// Returns the tunnel destination: the resolved address, or the host name if the proxy resolves it.
-fn place(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, String> {
+fn place(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, ConnectionError> {
     let port = url.port_or_known_default().unwrap_or(443);
     let host = match addresses.first().map(SocketAddr::ip) {
         Some(IpAddr::V4(ip)) => ip.to_string(),
@@ -247,19 +288,21 @@ fn place(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, String> {
     let place = format!("{}://{host}:{port}/", url.scheme());
     place
         .parse()
-        .map_err(|_| format!("invalid tunnel destination {host}:{port}"))
+        .map_err(|_| ConnectionError::TunnelDestination { host, port })
 }
 
 /// Performs the HTTP handshake and spawns the task that drives the connection.
-async fn http_handshake(stream: Stream, is_http2: bool) -> Result<(Sender, JoinSet<()>), String> {
-    let failed = |error: hyper::Error| format!("HTTP handshake failed: {error}");
+async fn http_handshake(
+    stream: Stream,
+    is_http2: bool,
+) -> Result<(RequestSender, JoinSet<()>), ConnectionError> {
     let mut driver = JoinSet::new();
     let stream = TokioIo::new(stream);
     let sender = if is_http2 {
         let speaking = http2::handshake(TokioExecutor::new(), stream).await;
-        let (sender, connection) = speaking.map_err(failed)?;
+        let (sender, connection) = speaking.map_err(ConnectionError::Handshake)?;
         driver.spawn(async { drop(connection.await) });
-        Sender::Http2(sender)
+        RequestSender::Http2(sender)
     } else {
         let mut builder = http1::Builder::new();
         // Accept the malformed response headers that Go's client accepts.
@@ -269,9 +312,9 @@ async fn http_handshake(stream: Stream, is_http2: bool) -> Result<(Sender, JoinS
             .allow_spaces_after_header_name_in_responses(true)
             .max_headers(MAX_RESPONSE_HEADERS);
         let speaking = builder.handshake(stream).await;
-        let (sender, connection) = speaking.map_err(failed)?;
+        let (sender, connection) = speaking.map_err(ConnectionError::Handshake)?;
         driver.spawn(async { drop(connection.await) });
-        Sender::Http1(sender)
+        RequestSender::Http1(sender)
     };
     Ok((sender, driver))
 }

@@ -3,29 +3,30 @@
 use std::time::Duration;
 
 use super::{
-    super::{Collector, EventSender, Fields},
+    super::{ColumnReader, DatabaseCollector, EventSender},
     MetricState, Server, lock, text,
 };
+use crate::observability::ObserveError;
 
 /// Reports which `setup_consumers` are enabled.
-pub(super) struct Consumers<'o> {
+pub(super) struct SetupConsumers<'o> {
     pub(super) interval: Duration,
     pub(super) server: &'o Server,
     pub(super) seen: &'o MetricState,
 }
 
-impl Collector for Consumers<'_> {
+impl DatabaseCollector for SetupConsumers<'_> {
     const NAME: &'static str = "setup_consumers";
 
     fn interval(&self) -> Duration {
         self.interval
     }
 
-    async fn collect(&mut self, _: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, _: &EventSender) -> Result<(), ObserveError> {
         let query = "SELECT name, enabled FROM performance_schema.setup_consumers";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
         let consumers = rows.rows.iter().map(|row| {
-            let mut fields = Fields::of(row);
+            let mut fields = ColumnReader::of(row);
             (fields.text(), fields.flag())
         });
         *lock(&self.seen.consumers) = consumers.collect();
@@ -39,39 +40,40 @@ pub(super) struct ConsumerEnabler<'o> {
     pub(super) server: &'o Server,
 }
 
-impl Collector for ConsumerEnabler<'_> {
+impl DatabaseCollector for ConsumerEnabler<'_> {
     const NAME: &'static str = "query_samples.auto_enable_setup_consumers";
 
     fn interval(&self) -> Duration {
         self.interval
     }
 
-    async fn collect(&mut self, _: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, _: &EventSender) -> Result<(), ObserveError> {
         // The statement consumers are enabled by default in MySQL, but not in MariaDB.
         let query = "UPDATE performance_schema.setup_consumers SET enabled = 'YES' \
                      WHERE name IN ('events_statements_cpu', 'events_statements_current', \
                         'events_statements_history', 'events_waits_current', 'events_waits_history')";
-        self.server.run_query(|_| query.to_owned()).await.map(drop)
+        self.server.run_query(|_| query.to_owned()).await?;
+        Ok(())
     }
 }
 
 /// Checks whether the monitoring user is instrumented, which pushes other statements out of the
 /// history.
-pub(super) struct Actors<'o> {
+pub(super) struct SetupActors<'o> {
     pub(super) interval: Duration,
     /// Whether to disable that instrumentation.
     pub(super) updates: bool,
     pub(super) server: &'o Server,
 }
 
-impl Collector for Actors<'_> {
+impl DatabaseCollector for SetupActors<'_> {
     const NAME: &'static str = "setup_actors";
 
     fn interval(&self) -> Duration {
         self.interval
     }
 
-    async fn collect(&mut self, _: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, _: &EventSender) -> Result<(), ObserveError> {
         let query = "SELECT substring_index(current_user(), '@', 1)";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
         let user = text(
@@ -96,6 +98,7 @@ impl Collector for Actors<'_> {
             );
             return Ok(());
         }
-        self.server.run_query(|_| change).await.map(drop)
+        self.server.run_query(|_| change).await?;
+        Ok(())
     }
 }

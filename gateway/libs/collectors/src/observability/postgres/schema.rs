@@ -10,15 +10,16 @@ use serde_json::Value;
 
 use super::{
     super::{
-        Collector, EventSender, Fields, Line, Throttle, list,
-        table::{Column, ForeignKey, Index, Table, encoded},
-        text::Text,
+        ColumnReader, DatabaseCollector, EventSender, KeyThrottle, LogLine, list,
+        table::{ColumnDefinition, ForeignKey, IndexDefinition, TableDefinition, encoded},
+        text::LogfmtBuilder,
     },
-    Excluded, Server, Tables, lock,
+    Exclusions, Server, Tables, lock,
 };
 use crate::{
-    postgres::Connection,
-    sql::{Lease, Rows, quoted},
+    observability::ObserveError,
+    postgres::PostgresConnection,
+    sql::{ConnectionLease, quoted},
 };
 
 /// Number of tables to describe per query.
@@ -32,19 +33,19 @@ const OWN: &str = "n.nspname NOT IN ('information_schema', 'pg_catalog', 'pg_toa
 type TableName = (String, String);
 
 /// The `schema_details` collector.
-pub(super) struct Schema<'o> {
+pub(super) struct SchemaCollector<'o> {
     interval: Duration,
     server: &'o Server,
-    excluded: Excluded<'o>,
+    excluded: Exclusions<'o>,
     tables: Tables,
-    told: Throttle,
+    told: KeyThrottle,
 }
 
-impl<'o> Schema<'o> {
+impl<'o> SchemaCollector<'o> {
     pub(super) fn new(
         interval: Duration,
         server: &'o Server,
-        excluded: Excluded<'o>,
+        excluded: Exclusions<'o>,
         tables: Tables,
     ) -> Self {
         Self {
@@ -52,7 +53,7 @@ impl<'o> Schema<'o> {
             server,
             excluded,
             tables,
-            told: Throttle::default(),
+            told: KeyThrottle::default(),
         }
     }
 
@@ -60,20 +61,20 @@ impl<'o> Schema<'o> {
         &mut self,
         database: &str,
         teller: &EventSender,
-    ) -> Result<(), String> {
+    ) -> Result<(), ObserveError> {
         let source = self.server.source().database(database);
         let mut lease = self.server.visit(&source).await?;
         let query = format!(
             "SELECT n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
              WHERE {OWN} AND c.relkind IN ('r', 'v', 'm', 'f', 'p') AND c.relname NOT LIKE 'pg\\_%' ORDER BY 1, 2"
         );
-        let rows = run_query(&mut lease, &query).await?;
+        let rows = lease.run_query(&query).await?;
         let places: BTreeSet<TableName> = rows
             .rows
             .iter()
-            .map(|row| place(&mut Fields::of(row)))
+            .map(|row| place(&mut ColumnReader::of(row)))
             .collect();
-        let detected = places.iter().map(|place| Line {
+        let detected = places.iter().map(|place| LogLine {
             op: "table_detection",
             time: None,
             text: about(database, place).finish(),
@@ -85,7 +86,7 @@ impl<'o> Schema<'o> {
         let due: Vec<TableName> = places.iter().filter(due).cloned().collect();
         for some in due.chunks(TABLES) {
             let found = describe(&mut lease, some).await?;
-            let lines = found.iter().map(|(place, table)| Line {
+            let lines = found.iter().map(|(place, table)| LogLine {
                 op: "create_statement",
                 time: None,
                 text: about(database, place)
@@ -101,14 +102,14 @@ impl<'o> Schema<'o> {
     }
 }
 
-impl Collector for Schema<'_> {
+impl DatabaseCollector for SchemaCollector<'_> {
     const NAME: &'static str = "schema_details";
 
     fn interval(&self) -> Duration {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
         let query = format!(
             "SELECT d.datname FROM pg_database d WHERE NOT d.datistemplate AND d.datallowconn \
              AND has_database_privilege(d.datname, 'CONNECT') AND {} ORDER BY 1",
@@ -120,7 +121,7 @@ impl Collector for Schema<'_> {
         let mut failed = Vec::new();
         for database in &databases {
             if let Err(why) = self.collect_database(database, teller).await {
-                failed.push(format!("{database}: {why}"));
+                failed.push(ObserveError::within(database, why));
             }
         }
         let mut tables = lock(&self.tables);
@@ -136,7 +137,7 @@ impl Collector for Schema<'_> {
         if failed.is_empty() {
             Ok(())
         } else {
-            Err(failed.join("; "))
+            Err(ObserveError::Several(failed))
         }
     }
 }
@@ -146,29 +147,22 @@ fn key(database: &str, (schema, table): &TableName) -> String {
     [database, schema, table].join("\0")
 }
 
-fn place(fields: &mut Fields<'_>) -> TableName {
+fn place(fields: &mut ColumnReader<'_>) -> TableName {
     (fields.text(), fields.text())
 }
 
-fn about(database: &str, (schema, table): &TableName) -> Text {
-    Text::new()
+fn about(database: &str, (schema, table): &TableName) -> LogfmtBuilder {
+    LogfmtBuilder::new()
         .pair("datname", database)
         .pair("schema", schema)
         .pair("table", table)
 }
 
-async fn run_query(lease: &mut Lease<'_, Connection>, sql: &str) -> Result<Rows, String> {
-    lease
-        .run_query(sql)
-        .await
-        .map_err(|fault| fault.to_string())
-}
-
 /// Fetches the columns, indexes and foreign keys of tables.
 async fn describe(
-    lease: &mut Lease<'_, Connection>,
+    lease: &mut ConnectionLease<'_, PostgresConnection>,
     places: &[TableName],
-) -> Result<BTreeMap<TableName, Table>, String> {
+) -> Result<BTreeMap<TableName, TableDefinition>, ObserveError> {
     let names = list(places.iter().map(|(schema, _)| schema.as_str()), quoted);
     let pairs = places
         .iter()
@@ -206,25 +200,25 @@ async fn describe(
             JOIN pg_attribute b ON b.attrelid = r.oid AND b.attnum = k.confkey[p] \
          WHERE {chosen} AND k.contype = 'f' ORDER BY 1, 2, 3, p"
     );
-    let mut tables: BTreeMap<TableName, Table> = BTreeMap::new();
-    for row in &run_query(lease, &columns).await?.rows {
-        let mut fields = Fields::of(row);
+    let mut tables: BTreeMap<TableName, TableDefinition> = BTreeMap::new();
+    for row in &lease.run_query(&columns).await?.rows {
+        let mut fields = ColumnReader::of(row);
         tables
             .entry(place(&mut fields))
             .or_default()
             .columns
             .push(column(fields));
     }
-    for row in &run_query(lease, &indexes).await?.rows {
-        let mut fields = Fields::of(row);
+    for row in &lease.run_query(&indexes).await?.rows {
+        let mut fields = ColumnReader::of(row);
         tables
             .entry(place(&mut fields))
             .or_default()
             .indexes
             .push(index(fields));
     }
-    for row in &run_query(lease, &keys).await?.rows {
-        let mut fields = Fields::of(row);
+    for row in &lease.run_query(&keys).await?.rows {
+        let mut fields = ColumnReader::of(row);
         let place = place(&mut fields);
         let [
             name,
@@ -246,11 +240,11 @@ async fn describe(
     Ok(tables)
 }
 
-fn column(mut fields: Fields<'_>) -> Column {
+fn column(mut fields: ColumnReader<'_>) -> ColumnDefinition {
     let (name, kind, not_null) = (fields.text(), fields.text(), fields.flag());
     let default_value = fields.text();
     let is_identity = matches!(fields.next(), Some("a" | "d"));
-    Column {
+    ColumnDefinition {
         name,
         kind,
         not_null,
@@ -260,7 +254,7 @@ fn column(mut fields: Fields<'_>) -> Column {
     }
 }
 
-fn index(mut fields: Fields<'_>) -> Index {
+fn index(mut fields: ColumnReader<'_>) -> IndexDefinition {
     let (name, kind, unique) = (fields.text(), fields.text(), fields.flag());
     let mut names = || -> Option<Vec<String>> {
         let names: Value = serde_json::from_str(fields.next()?).ok()?;
@@ -268,7 +262,7 @@ fn index(mut fields: Fields<'_>) -> Index {
         Some(names.map(str::to_owned).collect())
     };
     let (columns, expressions) = (names(), names().unwrap_or_default());
-    Index {
+    IndexDefinition {
         name,
         kind,
         columns,
@@ -282,14 +276,15 @@ fn index(mut fields: Fields<'_>) -> Index {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sql::ResultSet;
 
-    fn fields(rows: &Rows) -> Fields<'_> {
-        Fields::of(&rows.rows[0])
+    fn fields(rows: &ResultSet) -> ColumnReader<'_> {
+        ColumnReader::of(&rows.rows[0])
     }
 
     #[test]
     fn parses_columns_and_indexes() {
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &[],
             &[&[
                 "id",
@@ -302,7 +297,7 @@ mod tests {
         );
         let found = column(fields(&rows));
         assert!(found.auto_increment && found.primary_key && found.not_null);
-        let rows = Rows::of(
+        let rows = ResultSet::of(
             &[],
             &[&["i", "btree", "t", "[\"a\", \"b\"]", "[\"lower(c)\"]", "f"]],
         );
@@ -312,7 +307,7 @@ mod tests {
             (found.expressions, found.nullable),
             (vec!["lower(c)".to_owned()], true)
         );
-        let rows = Rows::of(&[], &[&["i", "btree", "f", "-", "[\"lower(c)\"]", "t"]]);
+        let rows = ResultSet::of(&[], &[&["i", "btree", "f", "-", "[\"lower(c)\"]", "t"]]);
         assert_eq!(index(fields(&rows)).columns, None);
     }
 }

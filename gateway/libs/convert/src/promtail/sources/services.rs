@@ -2,16 +2,17 @@
 
 use super::{MISSING, connect, servers};
 use crate::{
-    body::{Body, list},
+    body::{BlockBody, list},
     http_client::TLS,
-    promtail::Job,
+    promtail::JobConversion,
     relabel,
     table::{
-        Converter, Field, block, boolean, duration, elsewhere, map, number, text, texts, within,
+        Converter, FieldMapping, block, boolean, duration, elsewhere, map, number, text, texts,
+        within,
     },
 };
 
-const KAFKA: &[Field] = &[
+const KAFKA: &[FieldMapping] = &[
     texts("brokers"),
     texts("topics"),
     text("group_id")
@@ -40,7 +41,7 @@ const KAFKA: &[Field] = &[
     map("labels"),
 ];
 
-const CLOUDFLARE: &[Field] = &[
+const CLOUDFLARE: &[FieldMapping] = &[
     text("api_token"),
     text("zone_id"),
     map("labels"),
@@ -50,13 +51,13 @@ const CLOUDFLARE: &[Field] = &[
     texts("additional_fields"),
 ];
 
-const HEROKU: &[Field] = &[
+const HEROKU: &[FieldMapping] = &[
     elsewhere("server"),
     map("labels"),
     boolean("use_incoming_timestamp"),
 ];
 
-const GCPLOG: &[Field] = &[
+const GCPLOG: &[FieldMapping] = &[
     elsewhere("subscription_type"),
     elsewhere("project_id"),
     elsewhere("subscription"),
@@ -67,17 +68,17 @@ const GCPLOG: &[Field] = &[
     boolean("use_full_line"),
 ];
 
-const PULL: &[Field] = &[text("project_id"), text("subscription")];
-const PUSH: &[Field] = &[duration("push_timeout")];
+const PULL: &[FieldMapping] = &[text("project_id"), text("subscription")];
+const PUSH: &[FieldMapping] = &[duration("push_timeout")];
 
-pub(in crate::promtail) fn convert(job: &mut Job<'_>, converter: &mut Converter) {
+pub(in crate::promtail) fn convert(job: &mut JobConversion<'_>, converter: &mut Converter) {
     kafka(job, converter);
     cloudflare(job, converter);
     gcplog(job, converter);
     heroku(job, converter);
 }
 
-fn kafka(job: &mut Job<'_>, converter: &mut Converter) {
+fn kafka(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.kafka";
     let entry = job.node.entry("kafka");
     let Some(kafka) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {
@@ -91,7 +92,7 @@ fn kafka(job: &mut Job<'_>, converter: &mut Converter) {
 }
 
 /// The Cloudflare source has no relabel rules, so they become a separate component.
-fn cloudflare(job: &mut Job<'_>, converter: &mut Converter) {
+fn cloudflare(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.cloudflare";
     let entry = job.node.entry("cloudflare");
     let Some(cloudflare) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {
@@ -101,7 +102,7 @@ fn cloudflare(job: &mut Job<'_>, converter: &mut Converter) {
     let mut receivers = job.receivers(converter);
     let rules = job.node.get("relabel_configs");
     if let Some(rules) = rules.filter(|rules| !rules.elements().is_empty()) {
-        let mut relabel = Body::default();
+        let mut relabel = BlockBody::default();
         relabel.set("forward_to", receivers);
         relabel::rules(converter, rules, &mut relabel);
         job.push("loki.relabel", relabel);
@@ -111,13 +112,13 @@ fn cloudflare(job: &mut Job<'_>, converter: &mut Converter) {
     job.push(COMPONENT, source);
 }
 
-fn gcplog(job: &mut Job<'_>, converter: &mut Converter) {
+fn gcplog(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.gcplog";
     let entry = job.node.entry("gcplog");
     let Some(gcplog) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {
         return;
     };
-    let mut source = Body::default();
+    let mut source = BlockBody::default();
     let mut target = converter.convert(GCPLOG, &gcplog.value);
     if converter.constant(&gcplog.value, "subscription_type") == "push" {
         target.append(converter.part(PUSH, &gcplog.value));
@@ -131,7 +132,7 @@ fn gcplog(job: &mut Job<'_>, converter: &mut Converter) {
     job.push(COMPONENT, source);
 }
 
-fn heroku(job: &mut Job<'_>, converter: &mut Converter) {
+fn heroku(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.heroku";
     let entry = job.node.entry("heroku_drain");
     let Some(heroku) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {

@@ -7,16 +7,18 @@ use protos::otlp::metrics::v1::{NumberDataPoint, Sum, metric::Data};
 use super::convert::sibling;
 use super::{CUMULATIVE, add, kind_name};
 use crate::EvalError;
-use crate::context::Context;
+use crate::context::EvalContext;
 use crate::functions::editors::inputs;
-use crate::functions::{Argument, Function, Kind, Parameter, editor, optional, required};
+use crate::functions::{
+    CompiledArgument, FunctionParameter, OttlFunction, ParameterKind, editor, optional, required,
+};
 
-const PARAMETERS: &[Parameter] = &[
-    required("monotonic", Kind::WrittenBool),
-    optional("suffix", Kind::WrittenText),
+const PARAMETERS: &[FunctionParameter] = &[
+    required("monotonic", ParameterKind::WrittenBool),
+    optional("suffix", ParameterKind::WrittenText),
 ];
 
-pub(super) const TABLE: &[Function] = &[
+pub(super) const TABLE: &[OttlFunction] = &[
     editor("extract_sum_metric", PARAMETERS, |arguments, context| {
         extract(arguments, context, "extract_sum_metric", "_sum")
     }),
@@ -26,7 +28,7 @@ pub(super) const TABLE: &[Function] = &[
 ];
 
 /// The fields of a data point that extraction needs.
-struct Point<'m> {
+struct PointFields<'m> {
     attributes: &'m [KeyValue],
     times: (u64, u64),
     sum: Option<f64>,
@@ -34,8 +36,8 @@ struct Point<'m> {
 }
 
 fn extract(
-    arguments: &[Argument],
-    context: &mut Context<'_>,
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
     name: &str,
     suffix: &'static str,
 ) -> Result<(), EvalError> {
@@ -45,7 +47,7 @@ fn extract(
             $data
                 .data_points
                 .iter()
-                .map(|point| Point {
+                .map(|point| PointFields {
                     attributes: &point.attributes,
                     times: (point.start_time_unix_nano, point.time_unix_nano),
                     sum: $sum(point.sum),

@@ -3,35 +3,35 @@
 //! Names match those of ua-parser, which the Collector uses. Only common browsers, crawlers, apps
 //! and libraries are recognized; any other client is `Other`.
 
-use crate::functions::Inputs;
-use crate::value::Map;
+use crate::functions::FunctionInputs;
+use crate::value::OrderedMap;
 use crate::{EvalError, Value};
 
 const UNKNOWN: &str = "Other";
 
 /// A client and the marker that precedes its version. `others` gives alternative names that apply
 /// if the user agent also contains a keyword.
-struct Client {
+struct UserAgentPattern {
     mark: &'static str,
     name: &'static str,
     others: &'static [(&'static str, &'static str)],
 }
 
-const fn client(mark: &'static str, name: &'static str) -> Client {
+const fn client(mark: &'static str, name: &'static str) -> UserAgentPattern {
     let others = &[];
-    Client { mark, name, others }
+    UserAgentPattern { mark, name, others }
 }
 
 const fn mobile(
     mark: &'static str,
     name: &'static str,
     others: &'static [(&'static str, &'static str)],
-) -> Client {
-    Client { mark, name, others }
+) -> UserAgentPattern {
+    UserAgentPattern { mark, name, others }
 }
 
 /// The first match wins, because browsers also list the browsers that they are compatible with.
-const CLIENTS: &[Client] = &[
+const CLIENTS: &[UserAgentPattern] = &[
     client("facebookexternalhit/", "FacebookBot"),
     client("Slackbot-LinkExpanding ", "Slackbot-LinkExpanding"),
     client("Pingdom.com_bot_version_", "PingdomBot"),
@@ -137,11 +137,11 @@ const WINDOWS: &[(&str, &str)] = &[
     ("5.1", "XP"),
 ];
 
-pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
+pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let agent = inputs.text(0)?;
     let (name, version) = client_of(&agent);
     let (system, system_version) = system_of(&agent);
-    let mut parts = Map::default();
+    let mut parts = OrderedMap::default();
     parts.set("user_agent.name", name.to_owned().into());
     parts.set("user_agent.version", version.into());
     parts.set("os.name", system.into());

@@ -1,0 +1,161 @@
+//! File positions, stored in the WAL together with the lines.
+//!
+//! A tailer's position is keyed by its path, regardless of labels. Files that were rotated away get
+//! their own position, so that they are recognized under a new name.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Mutex,
+};
+
+use engine::{batch::Labels, boxed};
+use tail::ReadPosition;
+use xxhash_rust::xxh64::xxh64;
+
+use crate::positions::{PositionStore, TargetPosition};
+
+/// Number of removed files and paths whose positions are retained, in case discovery lost them
+/// temporarily.
+const GONE_MAX: usize = 10_000;
+
+/// The key that stores when the component first ran.
+const FIRST_RUN: u64 = 1;
+
+/// The key that stores the time of the last search.
+const LAST_SEARCH: u64 = 2;
+
+/// The hash seed that distinguishes file keys from path keys.
+const FILE: u64 = 1;
+
+/// Identifies a tailer. A path with several label sets is read once per set.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(super) struct TailerKey {
+    pub(super) path: String,
+    pub(super) rank: u32,
+}
+
+/// The file positions of a component.
+pub struct FilePositions {
+    positions: PositionStore<5>,
+    /// The positions that existed at startup.
+    before: HashMap<u64, [u64; 5]>,
+    /// The keys of positions migrated from the older key format.
+    taken_over: Mutex<HashSet<u64>>,
+}
+
+impl TailerKey {
+    fn number(&self) -> u64 {
+        let text = match self.rank {
+            0 => self.path.clone(),
+            rank => format!("{}\0{rank}", self.path),
+        };
+        xxh64(text.as_bytes(), 0).max(LAST_SEARCH + 1)
+    }
+}
+
+/// Encodes a position. The first number is a time, which is used to evict old positions.
+pub fn numbers(place: &ReadPosition) -> [u64; 5] {
+    [place.time, place.file, place.offset, place.text, place.line]
+}
+
+fn place([time, file, offset, text, line]: [u64; 5]) -> ReadPosition {
+    ReadPosition {
+        file,
+        offset,
+        text,
+        time,
+        line,
+    }
+}
+
+impl FilePositions {
+    #[boxed]
+    pub async fn open(log: &wal::Wal, component: &str) -> Result<Self, wal::Error> {
+        let names = ["time", "file", "offset", "text", "line"];
+        let positions = PositionStore::open(log, component, names).await?;
+        let mut before = HashMap::new();
+        positions.retain(|key, numbers| {
+            before.insert(key, numbers);
+            true
+        });
+        Ok(Self {
+            positions,
+            before,
+            taken_over: Mutex::default(),
+        })
+    }
+
+    /// Iterates over all file positions that existed at startup.
+    pub(super) fn all(&self) -> impl Iterator<Item = ReadPosition> {
+        let files = self.before.iter().filter(|(key, _)| **key > LAST_SEARCH);
+        files.map(|(_, numbers)| place(*numbers))
+    }
+
+    /// Returns a tailer's position. Older versions keyed it by path and labels, so that key is
+    /// migrated.
+    pub(super) fn of(
+        &self,
+        key: &TailerKey,
+        labels: &Labels,
+    ) -> Result<TargetPosition<5>, wal::Error> {
+        let position = self.positions.of(key.number())?;
+        let old = xxh64(format!("{}\0{labels}", key.path).as_bytes(), 0).max(1);
+        if position.get().is_none()
+            && let Some(numbers) = self.before.get(&old)
+        {
+            position.set(*numbers);
+            let taken_over = self.taken_over.lock();
+            taken_over
+                .unwrap_or_else(std::sync::PoisonError::into_inner)
+                .insert(old);
+        }
+        Ok(position)
+    }
+
+    /// Decodes a position. Returns `None` if no file was opened for it.
+    pub fn at(position: &TargetPosition<5>) -> Option<ReadPosition> {
+        position.get().map(place).filter(|place| place.file != 0)
+    }
+
+    /// Saves the positions of files that are no longer read.
+    pub(super) fn leave(&self, places: Vec<ReadPosition>) {
+        for place in places {
+            let key = xxh64(&place.file.to_le_bytes(), FILE).max(LAST_SEARCH + 1);
+            match self.positions.of(key) {
+                Ok(position) => position.set(numbers(&place)),
+                Err(error) => tracing::error!("failed to save a file position: {error}"),
+            }
+        }
+    }
+
+    /// Evicts obsolete positions, keeping those of `keys`.
+    pub(super) fn forget<'a>(&self, keys: impl Iterator<Item = &'a TailerKey>) {
+        let mut there: HashSet<u64> = keys.map(TailerKey::number).collect();
+        there.extend([FIRST_RUN, LAST_SEARCH]);
+        let taken_over = self.taken_over.lock();
+        let taken_over =
+            std::mem::take(&mut *taken_over.unwrap_or_else(std::sync::PoisonError::into_inner));
+        if !taken_over.is_empty() {
+            self.positions.retain(|key, _| !taken_over.contains(&key));
+        }
+        self.positions
+            .retain_latest(GONE_MAX, |key| there.contains(&key));
+    }
+
+    /// Returns when the component first ran, recording `now` on the first run.
+    pub fn first_run(&self, now: u64) -> Result<u64, wal::Error> {
+        if let Some([time, ..]) = self.before.get(&FIRST_RUN) {
+            return Ok(*time);
+        }
+        self.positions.of(FIRST_RUN)?.set([now, 0, 0, 0, 0]);
+        Ok(now)
+    }
+
+    /// Returns the time of the last search and replaces it with `now`.
+    pub(super) fn last_search(&self, now: u64) -> Result<Option<u64>, wal::Error> {
+        let position = self.positions.of(LAST_SEARCH)?;
+        let before = position.get().map(|[time, ..]| time);
+        position.set([now, 0, 0, 0, 0]);
+        Ok(before)
+    }
+}

@@ -1,0 +1,401 @@
+//! Glob patterns with the syntax of Go's doublestar library: `/var/log/**/*.{log,txt}`.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use regex::Regex;
+
+/// Maximum directory entries visited per pattern, so that a mistyped pattern still terminates.
+const ENTRIES_MAX: usize = 1_000_000;
+
+/// Maximum directory depth for `**`.
+const DEPTH_MAX: usize = 64;
+
+/// Maximum number of patterns that braces may expand to.
+const ALTERNATIVES_MAX: usize = 1000;
+
+/// A compiled glob pattern.
+#[derive(Clone, Debug)]
+pub struct Glob {
+    /// Matches a whole path.
+    regex: Regex,
+    /// The root directory and path segments of each brace expansion.
+    expansions: Arc<[(&'static str, Vec<GlobSegment>)]>,
+    /// Whether the pattern is a literal path.
+    is_path: bool,
+}
+
+/// One path segment of a pattern.
+#[derive(Clone, Debug)]
+enum GlobSegment {
+    /// A literal name, which needs no directory listing.
+    Name(String),
+    Match(Regex),
+    /// `**`: any number of directories.
+    Folders,
+}
+
+/// The state of a directory walk.
+#[derive(Default)]
+struct DirectoryWalk {
+    seen: usize,
+    found: BTreeSet<PathBuf>,
+    /// Device and inode of the ancestors matched by `**`, to detect symlink cycles.
+    above: Vec<(u64, u64)>,
+}
+
+/// A directory entry.
+struct DirectoryEntry {
+    name: String,
+    path: PathBuf,
+    kind: EntryKind,
+}
+
+/// The type of an entry, after following symlinks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EntryKind {
+    File,
+    Folder,
+    /// Includes dangling symlinks.
+    Other,
+}
+
+/// An invalid glob pattern.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum GlobError {
+    /// A `[` or `{` is not closed.
+    #[error("invalid glob pattern {0:?}: a bracket or brace is not closed")]
+    Unclosed(String),
+    /// It cannot be compiled or expanded.
+    #[error("invalid glob pattern {0:?}")]
+    Invalid(String),
+}
+
+impl Glob {
+    /// Compiles a pattern.
+    ///
+    /// # Errors
+    /// Fails if the pattern is invalid, such as with an unclosed bracket or brace.
+    pub fn new(pattern: &str) -> Result<Self, GlobError> {
+        let unclosed = || GlobError::Unclosed(pattern.to_owned());
+        let bad = || GlobError::Invalid(pattern.to_owned());
+        let compile = |pattern: &str| {
+            let source = translate(pattern).ok_or_else(unclosed)?;
+            Regex::new(&format!("^{source}$")).map_err(|_| bad())
+        };
+        let regex = compile(pattern)?;
+        let mut expansions = Vec::new();
+        for expansion in alternatives(pattern).ok_or_else(bad)? {
+            let steps = expansion.split('/').filter(|step| !step.is_empty()).map(
+                |step| -> Result<GlobSegment, GlobError> {
+                    Ok(match step {
+                        "**" => GlobSegment::Folders,
+                        _ if step.contains(is_special) => GlobSegment::Match(compile(step)?),
+                        _ => GlobSegment::Name(step.to_owned()),
+                    })
+                },
+            );
+            let root = if expansion.starts_with('/') { "/" } else { "." };
+            expansions.push((root, steps.collect::<Result<Vec<GlobSegment>, _>>()?));
+        }
+        Ok(Self {
+            regex,
+            expansions: expansions.into(),
+            is_path: !pattern.contains(is_special),
+        })
+    }
+
+    /// Whether `path` matches the pattern.
+    pub fn is_match(&self, path: &str) -> bool {
+        self.regex.is_match(path)
+    }
+
+    /// Returns the matching files, sorted. Follows symlinks and skips unreadable entries. This does
+    /// blocking I/O.
+    pub fn files(&self) -> Vec<PathBuf> {
+        let mut walk = DirectoryWalk::default();
+        if !self.is_path {
+            let expansions = self.expansions.iter();
+            expansions.for_each(|(root, steps)| walk.visit(root.as_ref(), steps));
+        }
+        walk.found.into_iter().collect()
+    }
+}
+
+fn is_special(letter: char) -> bool {
+    matches!(letter, '*' | '?' | '[' | '{' | '\\')
+}
+
+impl DirectoryWalk {
+    /// Collects the files under a directory that match `steps`.
+    fn visit(&mut self, folder: &Path, steps: &[GlobSegment]) {
+        let Some((step, rest)) = steps.split_first() else {
+            return;
+        };
+        match step {
+            GlobSegment::Name(name) => {
+                let path = folder.join(name);
+                // Only check the last segment: a `stat` per directory would double the cost of the
+                // walk.
+                let kind = if rest.is_empty() {
+                    EntryKind::at(&path)
+                } else {
+                    EntryKind::Folder
+                };
+                self.enter(path, kind, rest);
+            }
+            GlobSegment::Match(regex) => {
+                for entry in self.entries(folder) {
+                    if regex.is_match(&entry.name) {
+                        self.enter(entry.path, entry.kind, rest);
+                    }
+                }
+            }
+            GlobSegment::Folders => {
+                let id = fs::metadata(folder).map(|about| (about.dev(), about.ino()));
+                let Ok(id) = id else { return };
+                if self.above.len() >= DEPTH_MAX || self.above.contains(&id) {
+                    return;
+                }
+                self.above.push(id);
+                self.visit(folder, rest);
+                for entry in self.entries(folder) {
+                    if entry.kind == EntryKind::Folder {
+                        self.visit(&entry.path, steps);
+                    } else if rest.is_empty() {
+                        self.enter(entry.path, entry.kind, rest);
+                    }
+                }
+                self.above.pop();
+            }
+        }
+    }
+
+    /// Records a file at the last segment, or descends into a directory before it.
+    fn enter(&mut self, path: PathBuf, kind: EntryKind, rest: &[GlobSegment]) {
+        match kind {
+            EntryKind::Folder if !rest.is_empty() => self.visit(&path, rest),
+            EntryKind::File if rest.is_empty() => {
+                self.found.insert(path);
+            }
+            _ => {}
+        }
+    }
+
+    fn entries(&mut self, folder: &Path) -> Vec<DirectoryEntry> {
+        let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+        let entries = entries.take(ENTRIES_MAX.saturating_sub(self.seen));
+        let named = entries.filter_map(|entry| {
+            let (name, path) = (entry.file_name().into_string().ok()?, entry.path());
+            let found = entry.file_type().ok()?;
+            let kind = if found.is_symlink() {
+                EntryKind::at(&path)
+            } else {
+                EntryKind::of(found)
+            };
+            Some(DirectoryEntry { name, path, kind })
+        });
+        let found: Vec<DirectoryEntry> = named.collect();
+        self.seen += found.len();
+        found
+    }
+}
+
+impl EntryKind {
+    fn at(path: &Path) -> Self {
+        fs::metadata(path).map_or(Self::Other, |about| Self::of(about.file_type()))
+    }
+
+    fn of(found: fs::FileType) -> Self {
+        if found.is_file() {
+            Self::File
+        } else if found.is_dir() {
+            Self::Folder
+        } else {
+            Self::Other
+        }
+    }
+}
+
+/// Expands braces. Returns `None` if there are too many alternatives.
+fn alternatives(pattern: &str) -> Option<Vec<String>> {
+    let (mut open, mut depth, mut is_escaped) = (None, 0, false);
+    let mut cuts = Vec::new();
+    for (at, letter) in pattern.char_indices() {
+        if std::mem::take(&mut is_escaped) {
+            continue;
+        }
+        match letter {
+            '\\' => is_escaped = true,
+            '{' => {
+                depth += 1;
+                open.get_or_insert(at);
+            }
+            ',' if depth == 1 => cuts.push(at),
+            '}' if depth == 1 => {
+                let open = open?;
+                cuts.push(at);
+                let (before, after) = (&pattern[..open], &pattern[at + 1..]);
+                let mut start = open + 1;
+                let mut all = Vec::new();
+                for cut in cuts {
+                    all.extend(alternatives(&format!(
+                        "{before}{}{after}",
+                        &pattern[start..cut]
+                    ))?);
+                    if all.len() > ALTERNATIVES_MAX {
+                        return None;
+                    }
+                    start = cut + 1;
+                }
+                return Some(all);
+            }
+            '}' if depth > 0 => depth -= 1,
+            _ => {}
+        }
+    }
+    Some(vec![pattern.to_owned()])
+}
+
+/// Translates a pattern to a regular expression.
+fn translate(pattern: &str) -> Option<String> {
+    let mut out = String::new();
+    let mut letters = pattern.chars().peekable();
+    let mut braces = 0;
+    let mut at_start = true;
+    while let Some(letter) = letters.next() {
+        let starts_part = std::mem::replace(&mut at_start, letter == '/');
+        match letter {
+            '*' if letters.next_if_eq(&'*').is_some() => match letters.peek() {
+                Some('/') if starts_part => {
+                    letters.next();
+                    out.push_str("(?:.*/)?");
+                    at_start = true;
+                }
+                None if starts_part => out.push_str(".*"),
+                _ => out.push_str("[^/]*"),
+            },
+            '*' => out.push_str("[^/]*"),
+            '?' => out.push_str("[^/]"),
+            '[' => {
+                out.push('[');
+                if letters.next_if(|next| matches!(next, '!' | '^')).is_some() {
+                    out.push('^');
+                }
+                loop {
+                    match letters.next()? {
+                        ']' => break,
+                        '-' => out.push('-'),
+                        '\\' => out.push_str(&regex::escape(&letters.next()?.to_string())),
+                        other => out.push_str(&regex::escape(&other.to_string())),
+                    }
+                }
+                out.push(']');
+            }
+            '{' => {
+                braces += 1;
+                out.push_str("(?:");
+            }
+            '}' if braces > 0 => {
+                braces -= 1;
+                out.push(')');
+            }
+            ',' if braces > 0 => out.push('|'),
+            '\\' => out.push_str(&regex::escape(&letters.next()?.to_string())),
+            other => out.push_str(&regex::escape(&other.to_string())),
+        }
+    }
+    (braces == 0).then_some(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn matches_like_doublestar() {
+        for (pattern, path, expected) in [
+            ("/var/log/*.log", "/var/log/a.log", true),
+            ("/var/log/*.log", "/var/log/x/a.log", false),
+            ("/var/log/**/*.log", "/var/log/a.log", true),
+            ("/var/log/**/*.log", "/var/log/x/y/a.log", true),
+            ("/var/log/**", "/var/log/x/y", true),
+            ("/tmp/*.{log,txt}", "/tmp/a.txt", true),
+            ("/tmp/*.{log,txt}", "/tmp/a.json", false),
+            ("/tmp/a?.log", "/tmp/ab.log", true),
+            ("/tmp/[ab].log", "/tmp/b.log", true),
+            ("/tmp/[!ab].log", "/tmp/b.log", false),
+            ("/tmp/[a-c].log", "/tmp/b.log", true),
+            (r"/tmp/\*.log", "/tmp/*.log", true),
+            ("/tmp/a.log", "/tmp/aXlog", false),
+        ] {
+            let glob = Glob::new(pattern).unwrap();
+            assert_eq!(glob.is_match(path), expected, "{pattern} {path}");
+        }
+        assert!(Glob::new("/tmp/[a").is_err());
+        assert!(Glob::new("/tmp/{a").is_err());
+    }
+
+    #[test]
+    fn finds_files_but_not_directories() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path().to_str().unwrap();
+        fs::create_dir_all(folder.path().join("a/b.log")).unwrap();
+        for file in ["x.log", "a/y.log", "a/b.log/z.log", "a/n.txt"] {
+            fs::write(folder.path().join(file), "").unwrap();
+        }
+        let found = |pattern: &str| -> Vec<String> {
+            let files = Glob::new(&format!("{root}/{pattern}")).unwrap().files();
+            let name = |path: PathBuf| {
+                let path = path.strip_prefix(root).unwrap().to_owned();
+                path.to_str().unwrap().to_owned()
+            };
+            files.into_iter().map(name).collect()
+        };
+        assert_eq!(found("*.log"), ["x.log"]);
+        assert_eq!(found("**/*.log"), ["a/b.log/z.log", "a/y.log", "x.log"]);
+        assert_eq!(found("a/*"), ["a/n.txt", "a/y.log"]);
+        assert_eq!(found("*/[y].log"), ["a/y.log"]);
+        assert_eq!(
+            found("{a,a/b.log}/*.{log,txt}"),
+            ["a/b.log/z.log", "a/n.txt", "a/y.log"]
+        );
+        assert_eq!(
+            found("**"),
+            ["a/b.log/z.log", "a/n.txt", "a/y.log", "x.log"]
+        );
+        let whole = format!("{{{root}/x.log,{root}/a/*.txt,}}");
+        let whole = Glob::new(&whole).unwrap().files();
+        assert_eq!(
+            whole,
+            ["a/n.txt", "x.log"].map(|name| folder.path().join(name))
+        );
+    }
+
+    #[test]
+    fn follows_directory_symlinks_without_cycles() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path();
+        fs::create_dir_all(root.join("shop/v1/log")).unwrap();
+        fs::write(root.join("shop/v1/log/app.log"), "").unwrap();
+        std::os::unix::fs::symlink("v1", root.join("shop/current")).unwrap();
+        std::os::unix::fs::symlink("..", root.join("shop/v1/up")).unwrap();
+        let found = |pattern: &str| {
+            let files = Glob::new(&format!("{}/{pattern}", root.display()))
+                .unwrap()
+                .files();
+            let relative = files.iter().map(|path| path.strip_prefix(root).unwrap());
+            relative
+                .map(|path| path.to_str().unwrap().to_owned())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(found("*/current/log/*.log"), ["shop/current/log/app.log"]);
+        let all = ["shop/current/log/app.log", "shop/v1/log/app.log"];
+        assert_eq!(found("**/*.log"), all);
+    }
+}

@@ -1,0 +1,251 @@
+//! The output of a source that can wait: it retries each batch until the batch is durable.
+
+use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc};
+
+use engine::{
+    batch::{
+        Batch, Context, Effects, Loki, Otlp, Payload, Refusal, RefusalKind, Reservation, Tenant,
+        WithEffects,
+    },
+    delivery::Intake,
+    graph::{ComponentContext, Fanout},
+    services::Services,
+};
+use protos::Signal;
+use tokio::time::sleep;
+
+use crate::receivers::loki::{LogsReceiver, fanout};
+
+/// The output of a log source.
+#[derive(Clone, Debug)]
+pub struct SourceOutput {
+    intake: Intake,
+    outputs: Fanout,
+    services: Services,
+}
+
+/// The number of lines that a source dropped itself, by reason.
+pub type Drops = BTreeMap<&'static str, u64>;
+
+/// State that is committed together with a batch of lines.
+#[derive(Clone, Debug, Default)]
+pub struct AttachedState {
+    /// Changes to persistent counters, such as a read position.
+    pub notes: Vec<(wal::PersistentCounter, u64)>,
+    /// Lines that the source dropped. They are counted once the batch is durable.
+    pub drops: Drops,
+    /// The memory that the lines use.
+    pub reservation: Option<Arc<Reservation>>,
+}
+
+/// The pipeline permanently refused lines, which has been logged and counted. A shortage of space
+/// never causes this. The cause is in the configuration, such as `error_mode = "propagate"` or a
+/// backend's rejection behind an exporter whose queue is disabled.
+///
+/// The source's position has not moved. A source whose sender keeps a copy withholds the
+/// acknowledgement; one that would read the same lines forever calls [`PipelineRefused::skip`].
+#[derive(Debug)]
+pub struct PipelineRefused {
+    notes: Vec<(wal::PersistentCounter, u64)>,
+}
+
+impl PipelineRefused {
+    /// Moves the source's position past the refused lines.
+    pub fn skip(self) {
+        for (counter, change) in self.notes {
+            counter.add(change);
+        }
+    }
+}
+
+impl SourceOutput {
+    /// Creates the output from a component to Loki receivers.
+    pub fn new(ctx: &ComponentContext, forward_to: &[LogsReceiver]) -> Self {
+        Self::to(ctx, fanout(forward_to).of(ctx))
+    }
+
+    /// Creates the output from a component to any consumers.
+    pub fn to(ctx: &ComponentContext, outputs: Fanout) -> Self {
+        Self {
+            intake: Intake::new(ctx),
+            outputs,
+            services: ctx.services().clone(),
+        }
+    }
+
+    /// The same output for a source that cannot wait; see [`Intake::without_backpressure`].
+    #[must_use]
+    pub fn without_backpressure(&self) -> Self {
+        Self {
+            intake: self.intake.clone().without_backpressure(),
+            ..self.clone()
+        }
+    }
+
+    /// Forwards lines and returns when they are durable. It retries during backpressure, and
+    /// splits a batch that is too large.
+    ///
+    /// # Errors
+    /// If some or all of the lines were refused permanently.
+    pub async fn forward(
+        &self,
+        payload: impl Into<Payload>,
+        attached: AttachedState,
+    ) -> Result<(), PipelineRefused> {
+        let (mut parts, mut is_refused) = (vec![payload.into()], false);
+        let memory_only = AttachedState {
+            reservation: attached.reservation.clone(),
+            ..AttachedState::default()
+        };
+        while let Some(part) = parts.pop() {
+            // The position moves only with the last part.
+            let is_last = parts.is_empty() && !is_refused;
+            let with = if is_last { &attached } else { &memory_only };
+            let Err(refusal) = self.submit(&part, with).await else {
+                continue;
+            };
+            if refusal.kind == RefusalKind::TooLarge
+                && let Some(halves) = halve(&part)
+            {
+                parts.extend(halves.into_iter().rev());
+                continue;
+            }
+            let (component, lines) = (&**self.intake.component(), part.items());
+            let labels = labels(&part);
+            tracing::error!(
+                component,
+                lines,
+                labels,
+                "permanent error, dropped: {refusal}"
+            );
+            self.refused("permanent_error", lines);
+            is_refused = true;
+        }
+        if is_refused {
+            self.dropped(attached.drops);
+            return Err(PipelineRefused {
+                notes: attached.notes,
+            });
+        }
+        Ok(())
+    }
+
+    /// Submits one batch until it is durable or refused permanently.
+    async fn submit(&self, payload: &Payload, attached: &AttachedState) -> Result<(), Refusal> {
+        let (mut effects, no_tenant) = (Effects::default(), Tenant::default());
+        for (reason, items) in &attached.drops {
+            effects.dropped(
+                self.intake.component(),
+                Signal::Logs,
+                &no_tenant,
+                reason,
+                *items,
+            );
+        }
+        let with = WithEffects {
+            consumer: self.outputs.clone(),
+            appends: Vec::new(),
+            effects,
+        };
+        loop {
+            let context = Context {
+                reservation: attached.reservation.clone(),
+                ..Context::default()
+            };
+            let batch = Batch {
+                context,
+                payload: payload.clone(),
+            };
+            let submitted = self
+                .intake
+                .submit_noting(&with, batch, attached.notes.clone());
+            let Err(refusal) = submitted.await else {
+                return Ok(());
+            };
+            match refusal.kind {
+                RefusalKind::Unavailable { retry_after }
+                | RefusalKind::Throttled { retry_after } => sleep(retry_after).await,
+                _ => return Err(refusal),
+            }
+        }
+    }
+
+    /// Counts dropped lines when there is no batch to commit the count with.
+    pub fn dropped(&self, drops: Drops) {
+        let (component, no_tenant) = (self.intake.component(), Tenant::default());
+        for (reason, lines) in drops {
+            let ledger = self.services.ledger();
+            ledger.give_up(component, Signal::Logs, &no_tenant, reason, lines);
+        }
+    }
+
+    /// Counts lines that were refused before they were forwarded.
+    pub fn refused(&self, reason: &'static str, lines: u64) {
+        self.intake
+            .refused(Signal::Logs, &Tenant::default(), reason, lines);
+    }
+}
+
+/// Splits a payload into two of about equal numbers of lines, in order. `None` if it has only one.
+fn halve(payload: &Payload) -> Option<Vec<Payload>> {
+    let half = NonZeroU64::new(payload.items().div_ceil(2)).filter(|_| payload.items() > 1)?;
+    match payload {
+        Payload::Loki(loki) => {
+            let mut lines = loki.streams().iter().flat_map(|stream| {
+                let labels = Arc::new(stream.labels.clone());
+                stream
+                    .entries
+                    .iter()
+                    .map(move |entry| (labels.clone(), entry.clone()))
+            });
+            let first = Loki::gather(lines.by_ref().take(usize::try_from(half.get()).ok()?));
+            Some(vec![first.into(), Loki::gather(lines).into()])
+        }
+        Payload::Otlp(otlp) => {
+            let parts = protos::split_items(otlp.signal(), &otlp.bytes().ok()?, half).into_iter();
+            let parts = parts.map(|part| Otlp::plain(otlp.signal(), part.items, part.body));
+            Some(parts.map(Payload::Otlp).collect())
+        }
+        Payload::Prometheus(_) | Payload::Pyroscope(_) => None,
+    }
+}
+
+/// The labels of the first stream, to identify the lines in a log message.
+fn labels(payload: &Payload) -> String {
+    let stream = payload.loki().ok().and_then(|loki| loki.streams().first());
+    stream.map_or_else(String::new, |stream| stream.labels.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::batch::{Entry, Labels};
+
+    use super::*;
+
+    #[test]
+    fn halving_keeps_every_line_in_order() {
+        let lines = |payload: &Payload| -> Vec<i64> {
+            let streams = payload.loki().unwrap().streams().iter();
+            streams
+                .flat_map(|stream| &stream.entries)
+                .map(|entry| entry.timestamp_nanoseconds)
+                .collect()
+        };
+        let payload = |count: i64| {
+            let entry = |timestamp_nanoseconds| Entry {
+                timestamp_nanoseconds,
+                ..Entry::default()
+            };
+            let labels = Arc::new(Labels::default());
+            Payload::from(Loki::gather(
+                (0..count).map(|time| (labels.clone(), entry(time))),
+            ))
+        };
+        let halves = halve(&payload(5)).unwrap();
+        assert_eq!(
+            halves.iter().map(lines).collect::<Vec<_>>(),
+            [vec![0, 1, 2], vec![3, 4]]
+        );
+        assert!(halve(&payload(1)).is_none());
+    }
+}

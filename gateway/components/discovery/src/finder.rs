@@ -1,0 +1,104 @@
+//! Behavior shared by all discovery components: refresh at an interval, keep the last good targets
+//! on failure, and publish only changes.
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use engine::{
+    discovery::{DiscoveredTargets, TARGETS_MAX, Target},
+    graph::{ComponentContext, Health},
+};
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+use super::Exports;
+
+/// Receives the results of a discoverer.
+pub trait TargetSink: Send + Sync {
+    /// Receives the current targets. If there is a `problem`, some of them are stale.
+    fn update(&self, targets: Vec<Target>, problem: Option<String>);
+
+    /// Reports a failed refresh. The previous targets remain.
+    fn failed(&self, message: String);
+}
+
+/// Publishes a component's targets. They survive a reload, so scraping continues until the first
+/// refresh.
+#[derive(Debug)]
+pub(super) struct DiscoveryState {
+    refresh: Arc<DiscoveredTargets>,
+    /// The last logged error, so that a repeated one is logged only once.
+    said: Mutex<Option<String>>,
+    ctx: ComponentContext,
+}
+
+impl DiscoveryState {
+    pub(super) fn new(ctx: ComponentContext) -> Self {
+        Self {
+            refresh: ctx.reload_state(),
+            said: Mutex::default(),
+            ctx,
+        }
+    }
+
+    /// The component's current exports.
+    pub(super) fn exports(&self) -> Exports {
+        Exports {
+            targets: self.refresh.targets(),
+        }
+    }
+}
+
+impl TargetSink for DiscoveryState {
+    fn update(&self, targets: Vec<Target>, problem: Option<String>) {
+        let count = targets.len();
+        if count > TARGETS_MAX {
+            return self.failed(format!(
+                "more than {TARGETS_MAX} targets; split them across several components"
+            ));
+        }
+        if self.refresh.update(targets) {
+            self.ctx.publish(&self.exports());
+        }
+        match problem {
+            None => {
+                *self.said.lock().unwrap_or_else(PoisonError::into_inner) = None;
+                let found = format!("found {count} targets");
+                self.ctx.report(Health::healthy(found));
+            }
+            Some(message) => self.failed(message),
+        }
+    }
+
+    fn failed(&self, message: String) {
+        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+        if said.as_ref() != Some(&message) {
+            tracing::warn!(component = %self.ctx.id(), "{message}; keeping the previous targets");
+            *said = Some(message.clone());
+        }
+        drop(said);
+        self.ctx.report(Health::unhealthy(message));
+    }
+}
+
+/// Refreshes immediately and then at every interval, until cancelled.
+pub(super) async fn every<F: Future<Output = ()>>(
+    refresh_interval: Duration,
+    stop: CancellationToken,
+    mut look: impl FnMut() -> F,
+) {
+    let mut timer = interval(refresh_interval);
+    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            _ = timer.tick() => {}
+        }
+        tokio::select! {
+            () = stop.cancelled() => return,
+            () = look() => {}
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Discovers targets by polling Amazon Lightsail for instances.
+//!
+//! The credentials need the `lightsail:GetInstances` permission.
+//!
+//! ```alloy
+//! discovery.lightsail "instances" {
+//!     region = "eu-central-1"
+//!     port   = 9100
+//! }
+//! ```
+
+use std::time::Duration;
+
+use engine::{
+    discovery::{TARGETS_MAX, Target, sanitize},
+    graph::ComponentError,
+};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use serde_json::{Value, json};
+
+use super::{
+    aws::{AwsAccount, AwsClient, AwsService, AwsSession},
+    json::{PrefixedLabels, joined, list, text},
+    source::{PollingDiscovery, TargetSource},
+};
+
+/// The header that names the API action.
+const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
+
+const LIGHTSAIL: AwsService = AwsService {
+    name: "LIGHTSAIL",
+    host: "lightsail",
+};
+
+/// Arguments of `discovery.lightsail`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct Arguments {
+    #[squash]
+    pub account: AwsAccount,
+}
+
+/// A Lightsail client for one region.
+#[derive(Debug)]
+pub struct LightsailDiscovery(AwsClient);
+
+/// The `discovery.lightsail` component.
+pub type Component = PollingDiscovery<LightsailDiscovery>;
+
+impl TargetSource for LightsailDiscovery {
+    type Arguments = Arguments;
+    const FAILURES: &'static str = "prometheus_sd_lightsail_failures";
+
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
+        AwsClient::new(arguments.account, LIGHTSAIL).map(Self)
+    }
+
+    fn refresh_interval(&self) -> Duration {
+        self.0.account.refresh_interval
+    }
+
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
+        let session = self.0.session().await?;
+        let found = self.instances(&session).await;
+        found.inspect_err(|_| self.0.forget())
+    }
+}
+
+impl LightsailDiscovery {
+    async fn instances(&self, session: &AwsSession) -> Result<Vec<Target>, ComponentError> {
+        let mut targets = Vec::new();
+        let mut question = json!({});
+        while targets.len() <= TARGETS_MAX {
+            let page = self.query(session, &question).await?;
+            let instances = list(&page["instances"]).iter();
+            targets.extend(instances.filter_map(|instance| {
+                let mut labels = PrefixedLabels::new("__meta_lightsail_");
+                labels.set_text("region", session.region());
+                target(labels, instance, self.0.account.port)
+            }));
+            match text(&page["nextPageToken"]) {
+                next if next.is_empty() => break,
+                next => question = json!({ "pageToken": next }),
+            }
+        }
+        Ok(targets)
+    }
+
+    async fn query(&self, session: &AwsSession, question: &Value) -> Result<Value, ComponentError> {
+        let wanted = HeaderValue::from_static("Lightsail_20161128.GetInstances");
+        let headers = HeaderMap::from_iter([(TARGET, wanted)]);
+        let head = ("application/x-amz-json-1.1", headers);
+        let answer = self
+            .0
+            .send_signed(session, head, question.to_string())
+            .await?;
+        let said = serde_json::from_slice::<Value>(answer.body());
+        if !answer.status().is_success() {
+            let error = said.unwrap_or_default();
+            // Both spellings occur.
+            let why = [&error["message"], &error["Message"]].map(text).concat();
+            return Err(format!(
+                "Lightsail returned {}: {} {why}",
+                answer.status(),
+                text(&error["__type"])
+            )
+            .into());
+        }
+        Ok(said.map_err(|error| format!("invalid Lightsail response: {error}"))?)
+    }
+}
+
+/// Converts an instance to a target. Returns `None` if it has no address.
+fn target(mut labels: PrefixedLabels, instance: &Value, port: u16) -> Option<Target> {
+    let host = Some(text(&instance["privateIpAddress"])).filter(|address| !address.is_empty())?;
+    for (name, value) in [
+        (
+            "availability_zone",
+            &instance["location"]["availabilityZone"],
+        ),
+        ("blueprint_id", &instance["blueprintId"]),
+        ("bundle_id", &instance["bundleId"]),
+        ("instance_name", &instance["name"]),
+        ("instance_state", &instance["state"]["name"]),
+        ("instance_support_code", &instance["supportCode"]),
+        ("private_ip", &instance["privateIpAddress"]),
+        ("public_ip", &instance["publicIpAddress"]),
+    ] {
+        labels.set_some(name, value);
+    }
+    if !list(&instance["ipv6Addresses"]).is_empty() {
+        labels.set_text("ipv6_addresses", joined(&instance["ipv6Addresses"], ","));
+    }
+    for tag in list(&instance["tags"]) {
+        let name = format!("tag_{}", sanitize(&text(&tag["key"])));
+        labels.set_some(&name, &tag["value"]);
+    }
+    Some(labels.at(&host, port))
+}

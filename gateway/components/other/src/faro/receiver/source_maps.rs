@@ -1,0 +1,473 @@
+//! Maps positions in minified scripts to positions in their sources.
+
+use std::{
+    collections::HashMap,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments, resolve},
+};
+use engine::graph::ComponentError;
+use http::{HeaderMap, StatusCode, Uri};
+use sourcemap::SourceMap;
+use tokio::{
+    sync::OnceCell,
+    time::{Instant, timeout_at},
+};
+
+use super::payload::StackFrame;
+
+/// Maximum size of a script or source map.
+const FILE_BYTES_MAX: usize = 64 << 20;
+
+/// Maximum number of cached source maps. Clients control the cache keys.
+const MAPS_MAX: usize = 500;
+
+/// Time limit for mapping one request's frames. Remaining frames stay unmapped.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Where source maps come from.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub(super) struct SourceMaps {
+    /// Downloads scripts from their URLs to find their source maps.
+    #[attr(default = true)]
+    download: bool,
+    /// Origins to download from; `*` is a wildcard. `*` alone excludes loopback and link-local
+    /// addresses, because clients control the URLs.
+    #[attr(default = ["*"])]
+    download_from_origins: Vec<String>,
+    /// Download timeout. Zero means no timeout.
+    #[attr(default = "1s")]
+    download_timeout: Duration,
+    /// Configures the source map cache.
+    #[block(default)]
+    cache: CacheBlock,
+    /// Directories with source maps, searched before downloading.
+    #[block(name = "location")]
+    locations: Vec<LocationBlock>,
+}
+
+/// Configures the source map cache.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub(super) struct CacheBlock {
+    /// How often to check for expired entries.
+    #[attr(
+        default = "30s",
+        unused = "expired entries are removed whenever one is added"
+    )]
+    cleanup_check_interval: Duration,
+    /// How long a failed lookup is cached.
+    #[attr(default = "1h")]
+    error_cleanup_interval: Duration,
+    /// How long an unused source map is cached. If unset, it stays until the cache is full.
+    #[attr]
+    ttl: Option<Duration>,
+}
+
+/// A directory with source maps.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub(super) struct LocationBlock {
+    /// URL prefix of the scripts whose source maps are in this directory.
+    #[attr]
+    minified_path_prefix: String,
+    /// The directory. `{{ .Release }}` is replaced by the application's release.
+    #[attr]
+    path: String,
+}
+
+impl LocationBlock {
+    fn check(&self) -> Result<(), ArgumentError> {
+        match self.folder("") {
+            Some(_) => Ok(()),
+            None => {
+                let why = "can only have {{ .Release }} between braces";
+                Err(ArgumentError::new("path", why))
+            }
+        }
+    }
+
+    /// Returns the directory of a release, guarding against path traversal.
+    fn folder(&self, release: &str) -> Option<PathBuf> {
+        let release = release.replace(['/', '\\'], "");
+        let mut parts = self.path.split("{{");
+        let mut folder = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let (name, rest) = part.split_once("}}")?;
+            if name.trim_matches(|letter| letter == ' ' || letter == '-') != ".Release" {
+                return None;
+            }
+            folder.push_str(release.trim_start_matches('.'));
+            folder.push_str(rest);
+        }
+        Some(folder.into())
+    }
+
+    /// Returns the expected path of a script's source map.
+    fn file(&self, program: &str, release: &str) -> Option<PathBuf> {
+        let path = program
+            .split('?')
+            .next()?
+            .strip_prefix(&self.minified_path_prefix)?;
+        if path.is_empty() || path.ends_with('/') {
+            return None;
+        }
+        let mut file = self.folder(release)?;
+        file.extend(
+            path.split('/')
+                .filter(|part| !matches!(*part, "" | "." | "..")),
+        );
+        file.as_mut_os_string().push(".map");
+        Some(file)
+    }
+}
+
+/// A source map and the base URL of its sources.
+struct LoadedSourceMap {
+    map: SourceMap,
+    url: String,
+}
+
+type Slot = Arc<OnceCell<Option<LoadedSourceMap>>>;
+
+/// All source maps.
+pub(super) struct SourceMapStore {
+    arguments: SourceMaps,
+    client: HttpClient,
+    /// Source maps and their last use, by script and release.
+    known: Mutex<HashMap<(String, String), (Slot, Instant)>>,
+}
+
+impl SourceMapStore {
+    pub(super) fn new(arguments: &SourceMaps) -> Result<Self, ComponentError> {
+        Ok(Self {
+            arguments: arguments.clone(),
+            client: HttpClient::new(&HttpClientArguments::default())?,
+            known: Mutex::default(),
+        })
+    }
+
+    /// Replaces minified positions with source positions where possible.
+    pub(super) async fn map(&self, frames: &mut [StackFrame], release: &str, since: Instant) {
+        for frame in frames {
+            let until = since + REQUEST_TIME_MAX;
+            let Ok(mapped) = timeout_at(until, self.source(frame, release)).await else {
+                return;
+            };
+            if let Some(mapped) = mapped {
+                *frame = mapped;
+            }
+        }
+    }
+
+    async fn source(&self, frame: &StackFrame, release: &str) -> Option<StackFrame> {
+        let slot = self.slot(&frame.filename, release);
+        let found = slot
+            .get_or_init(|| self.find(&frame.filename, release))
+            .await
+            .as_ref()?;
+        // Lines are counted from 1, columns from 0.
+        let token = found
+            .map
+            .lookup_token(frame.lineno.checked_sub(1)?, frame.colno)?;
+        let source = token.get_source()?;
+        let filename = match url::Url::parse(&found.url).and_then(|url| url.join(source)) {
+            Ok(url) => url.to_string(),
+            Err(_) => source.to_owned(),
+        };
+        Some(StackFrame {
+            function: token.get_name().unwrap_or("?").to_owned(),
+            module: String::new(),
+            filename,
+            lineno: token.get_src_line() + 1,
+            colno: token.get_src_col(),
+        })
+    }
+
+    fn slot(&self, program: &str, release: &str) -> Slot {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let (key, now) = ((program.to_owned(), release.to_owned()), Instant::now());
+        if let Some((slot, used)) = known.get_mut(&key) {
+            // Failed lookups expire and are retried.
+            let is_missing = slot.get().is_some_and(Option::is_none);
+            let kept = self.arguments.cache.error_cleanup_interval;
+            if !is_missing || now.duration_since(*used) < kept {
+                if !is_missing {
+                    *used = now;
+                }
+                return slot.clone();
+            }
+        }
+        if let Some(ttl) = self.arguments.cache.ttl {
+            known.retain(|_, (_, used)| now.duration_since(*used) < ttl);
+        }
+        if known.len() >= MAPS_MAX {
+            let oldest = known.iter().min_by_key(|(_, (_, used))| *used);
+            if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
+                known.remove(&oldest);
+            }
+        }
+        let slot = Slot::default();
+        known.insert(key, (slot.clone(), now));
+        slot
+    }
+
+    async fn find(&self, program: &str, release: &str) -> Option<LoadedSourceMap> {
+        let found = match self.read(program, release).await {
+            Some(content) => Ok(Some((content, program.to_owned()))),
+            None => self.download(program).await,
+        };
+        let (content, url) = match found {
+            Ok(found) => found?,
+            Err(why) => {
+                tracing::debug!(program, "source map not found: {why}");
+                return None;
+            }
+        };
+        let parsed = tokio::task::spawn_blocking(move || SourceMap::from_slice(&content)).await;
+        match parsed {
+            Ok(Ok(map)) => Some(LoadedSourceMap { map, url }),
+            Ok(Err(error)) => {
+                tracing::debug!(program, "failed to parse source map: {error}");
+                None
+            }
+            Err(_) => None,
+        }
+    }
+
+    async fn read(&self, program: &str, release: &str) -> Option<Vec<u8>> {
+        for location in &self.arguments.locations {
+            if let Some(file) = location.file(program, release)
+                && let Ok(content) = tokio::fs::read(&file).await
+            {
+                return Some(content);
+            }
+        }
+        None
+    }
+
+    /// Downloads a script and the source map it references.
+    async fn download(&self, program: &str) -> Result<Option<(Vec<u8>, String)>, ComponentError> {
+        let Ok(url) = program.parse::<Uri>() else {
+            return Ok(None);
+        };
+        if !self.arguments.download || !self.is_asked(program, &url) {
+            return Ok(None);
+        }
+        let content = self.get(&url).await?;
+        let content = String::from_utf8_lossy(&content);
+        let Some(place) = map_url(&content) else {
+            return Ok(None);
+        };
+        if let Some(data) = place.strip_prefix("data:") {
+            let (kind, data) = data.split_once(',').ok_or("its data URL has no data")?;
+            let data = if kind.ends_with(";base64") {
+                STANDARD.decode(data).map_err(|error| error.to_string())?
+            } else {
+                data.as_bytes().to_vec()
+            };
+            return Ok(Some((data, format!("{program}.map"))));
+        }
+        let place = resolve(&url, place).ok_or_else(|| format!("{place:?} is not a valid URL"))?;
+        let is_asked = self.is_asked(&place.to_string(), &place);
+        if is_asked {
+            Ok(Some((self.get(&place).await?, place.to_string())))
+        } else {
+            Ok(None)
+        }
+    }
+
+    fn is_asked(&self, program: &str, url: &Uri) -> bool {
+        let is_web = matches!(url.scheme_str(), Some("http" | "https"));
+        let mut origins = self.arguments.download_from_origins.iter();
+        is_web
+            && origins.any(|origin| match origin.as_str() {
+                "*" => !is_near(url.host().unwrap_or_default()),
+                origin => is_match(&format!("{origin}*"), program),
+            })
+    }
+
+    async fn get(&self, url: &Uri) -> Result<Vec<u8>, ComponentError> {
+        let limit = match self.arguments.download_timeout {
+            Duration::ZERO => Duration::MAX,
+            limit => limit,
+        };
+        let answer = self
+            .client
+            .get_whole(url, &HeaderMap::new(), limit, FILE_BYTES_MAX)
+            .await?;
+        match answer.status() {
+            StatusCode::OK => Ok(answer.into_body().to_vec()),
+            status => Err(format!("{url} responded with {status}").into()),
+        }
+    }
+}
+
+/// Whether a host is local or link-local, such as a cloud metadata server.
+fn is_near(host: &str) -> bool {
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host.eq_ignore_ascii_case("localhost")
+        || address.is_ok_and(|address| match address.to_canonical() {
+            IpAddr::V4(address) => {
+                address.is_loopback() || address.is_link_local() || address.is_unspecified()
+            }
+            IpAddr::V6(address) => {
+                address.is_loopback() || address.is_unicast_link_local() || address.is_unspecified()
+            }
+        })
+}
+
+/// Matches a glob in which `*` is any string and `?` any character.
+fn is_match(pattern: &str, text: &str) -> bool {
+    let (pattern, text): (Vec<char>, Vec<char>) =
+        (pattern.chars().collect(), text.chars().collect());
+    let (mut at, mut place) = (0, 0);
+    // The backtracking position of the last `*`.
+    let mut star = None;
+    while place < text.len() {
+        match pattern.get(at) {
+            Some('*') => {
+                star = Some((at, place));
+                at += 1;
+            }
+            Some(letter) if *letter == '?' || *letter == text[place] => {
+                (at, place) = (at + 1, place + 1);
+            }
+            _ => {
+                let Some((star_at, taken)) = star else {
+                    return false;
+                };
+                star = Some((star_at, taken + 1));
+                (at, place) = (star_at + 1, taken + 1);
+            }
+        }
+    }
+    pattern[at..].iter().all(|letter| *letter == '*')
+}
+
+/// Returns the source map URL in the last line of a script.
+fn map_url(program: &str) -> Option<&str> {
+    let line = program.trim_end().lines().next_back()?;
+    let at = line
+        .rfind("sourceMappingURL=")
+        .or_else(|| line.rfind("sourceURL="))?;
+    let (comment, url) = (line[..at].trim_end(), line[at..].split_once('=')?.1.trim());
+    let is_comment = comment.ends_with("//#") || comment.ends_with("//@");
+    (is_comment && !url.is_empty() && !url.contains(' ')).then_some(url)
+}
+
+/// Returns the location's path if it has no template and is not a directory.
+pub(super) fn is_missing(location: &LocationBlock) -> Option<&str> {
+    let is_fixed = !location.path.contains("{{");
+    (is_fixed && !Path::new(&location.path).is_dir()).then_some(&location.path)
+}
+
+impl SourceMaps {
+    pub(super) fn locations(&self) -> &[LocationBlock] {
+        &self.locations
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn arguments(text: &str) -> Result<SourceMaps, String> {
+        common::testing::decode(text)
+    }
+
+    fn frame(filename: &str) -> StackFrame {
+        StackFrame {
+            function: "x".to_owned(),
+            filename: filename.to_owned(),
+            lineno: 1,
+            colno: 10,
+            ..StackFrame::default()
+        }
+    }
+
+    /// The tenth column of the first line is the fifth of the third line of `src/app.ts`.
+    const MAP: &str =
+        r#"{"version":3,"sources":["../src/app.ts"],"names":["greet"],"mappings":"UAEIA"}"#;
+
+    #[tokio::test]
+    async fn maps_minified_positions_to_sources() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("v1")).unwrap();
+        std::fs::write(folder.path().join("v1/app.js.map"), MAP).unwrap();
+        let text = format!(
+            r#"download = false
+            location {{
+                path                 = "{}/{{{{ .Release }}}}"
+                minified_path_prefix = "http://shop/js/"
+            }}"#,
+            folder.path().display()
+        );
+        let store = SourceMapStore::new(&arguments(&text).unwrap()).unwrap();
+        let mut frames = [
+            frame("http://shop/js/app.js?a=b"),
+            frame("http://shop/js/other.js"),
+        ];
+        store.map(&mut frames, "../v1", Instant::now()).await;
+        let expected = StackFrame {
+            function: "greet".to_owned(),
+            module: String::new(),
+            filename: "http://shop/src/app.ts".to_owned(),
+            lineno: 3,
+            colno: 4,
+        };
+        assert_eq!(frames, [expected, frame("http://shop/js/other.js")]);
+    }
+
+    #[test]
+    fn wildcard_origin_excludes_local_addresses() {
+        let any = SourceMapStore::new(&arguments("").unwrap()).unwrap();
+        let named = r#"download_from_origins = ["http://localhost:*", "https://*.shop.com"]"#;
+        let named = SourceMapStore::new(&arguments(named).unwrap()).unwrap();
+        for (url, by_any, by_name) in [
+            ("http://localhost:8080/a.js", false, true),
+            ("http://127.0.0.1/a.js", false, false),
+            ("http://169.254.169.254/latest", false, false),
+            ("http://[::ffff:169.254.169.254]/latest", false, false),
+            ("http://10.0.0.1/a.js", true, false),
+            ("https://cdn.shop.com/a.js", true, true),
+            ("file:///etc/passwd", false, false),
+        ] {
+            let uri = url.parse().unwrap_or_default();
+            assert_eq!(
+                (any.is_asked(url, &uri), named.is_asked(url, &uri)),
+                (by_any, by_name),
+                "{url}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_last_line_names_the_source_map() {
+        for (program, url) in [
+            ("a()\n//# sourceMappingURL=a.js.map\n", Some("a.js.map")),
+            (
+                "a();//@ sourceMappingURL=/m/a.js.map\r\n",
+                Some("/m/a.js.map"),
+            ),
+            ("//# sourceMappingURL=a.js.map\nb()", None),
+            ("var x = 'sourceMappingURL=a'", None),
+            ("", None),
+        ] {
+            assert_eq!(map_url(program), url, "{program}");
+        }
+        assert!(
+            arguments(
+                r#"location { path = "/a/{{ .Name }}"
+            minified_path_prefix = "" }"#
+            )
+            .is_err()
+        );
+    }
+}

@@ -1,0 +1,373 @@
+//! Exposes a HashiCorp Vault secret to other components.
+//!
+//! The secret is read from a KV version 2 secrets engine. The component logs in once and renews
+//! its token. It logs in again when the token has expired or Vault denies access.
+//!
+//! As in Vault's own clients, these environment variables configure the connection: `VAULT_CACERT`,
+//! `VAULT_CACERT_BYTES`, `VAULT_CAPATH`, `VAULT_CLIENT_CERT`, `VAULT_CLIENT_KEY`,
+//! `VAULT_TLS_SERVER_NAME`, `VAULT_SKIP_VERIFY`, `VAULT_NAMESPACE`, `VAULT_PROXY_ADDR`,
+//! `VAULT_HTTP_PROXY`, `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`.
+//!
+//! ```alloy
+//! remote.vault "credentials" {
+//!     server = "https://vault.example:8200"
+//!     path   = "secret"
+//!     key    = "corten/mimir"
+//!
+//!     auth.token {
+//!         token = sys.env("TOKEN")
+//!     }
+//! }
+//! ```
+
+mod auth;
+mod environment;
+mod lease;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use arc_swap::ArcSwapOption;
+use auth::{AuthMethod, Login};
+use bytes::Bytes;
+use common::{
+    ArgumentError,
+    blocks::{
+        http_client::{HttpClient, url},
+        polled_url::polls,
+    },
+};
+use engine::graph::{self, ComponentContext, ComponentError};
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use lease::Lease;
+use serde_json::Value as Json;
+use syntax::Secret;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::CachedValue;
+
+/// Maximum response size. Vault limits a secret to 1 MiB.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+
+const TOKEN: HeaderName = HeaderName::from_static("x-vault-token");
+const NAMESPACE: HeaderName = HeaderName::from_static("x-vault-namespace");
+
+/// The secret to read and how to authenticate.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// The name of the secret. If unset, `path` must end with the name.
+    #[attr(default)]
+    key: String,
+    /// The Vault Enterprise namespace. Defaults to the environment variable `VAULT_NAMESPACE`.
+    #[attr(default)]
+    namespace: String,
+    /// The mount path of the secrets engine.
+    #[attr]
+    path: String,
+    /// How often to reread the secret. `"0s"` disables rereading.
+    #[attr(default = "0s")]
+    reread_frequency: Duration,
+    /// The URL of the server.
+    #[attr]
+    server: String,
+    /// Timeout and retry settings.
+    #[block(default)]
+    client_options: ClientOptions,
+    /// The authentication method. Exactly one is required.
+    #[stages(prefix = "auth")]
+    auth: Vec<AuthMethod>,
+}
+
+/// Timeout and retry settings.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct ClientOptions {
+    /// Maximum number of retries after a server error.
+    #[attr(default = 2)]
+    max_retries: u32,
+    /// Maximum backoff between retries.
+    #[attr(default = "1500ms")]
+    max_retry_wait: Duration,
+    /// Initial backoff between retries.
+    #[attr(default = "1s")]
+    min_retry_wait: Duration,
+    /// Request timeout.
+    #[attr(default = "60s")]
+    timeout: Duration,
+}
+
+/// The exported fields.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {
+    /// The secret's string values, by key.
+    #[attr]
+    data: BTreeMap<String, Secret>,
+}
+
+type Data = BTreeMap<String, Secret>;
+
+impl ClientOptions {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.timeout.is_zero() {
+            Err(ArgumentError::new("timeout", "must be above zero"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.auth.len() != 1 {
+            let count = self.auth.len();
+            return Err(ArgumentError::new(
+                "server",
+                format!("needs one auth block, and has {count}"),
+            ));
+        }
+        self.place()
+            .map_err(|why| ArgumentError::new("path", why))?;
+        url(&self.server)
+            .map(drop)
+            .map_err(|why| ArgumentError::new("server", why))
+    }
+
+    /// The path of the secret in the server's API.
+    fn place(&self) -> Result<String, String> {
+        let (mount, name) = match self.key.as_str() {
+            "" => self
+                .path
+                .split_once('/')
+                .ok_or("must have the form mount/secret if key is not set")?,
+            key => (self.path.trim_matches('/'), key),
+        };
+        Ok(format!("{mount}/data/{name}"))
+    }
+}
+
+/// Reads the secret periodically.
+#[derive(Debug)]
+pub struct Component {
+    arguments: Arguments,
+    client: HttpClient,
+    data: CachedValue<Data>,
+    namespace: String,
+    /// Reused for every read, because a secret ID or wrapping token may be valid only once.
+    login: ArcSwapOption<Login>,
+    login_changed: Notify,
+}
+
+/// Why a request to Vault failed.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("{path} returned {status} {errors}")]
+    Status {
+        path: String,
+        status: StatusCode,
+        errors: String,
+    },
+    #[error("the response from {0} is not valid JSON")]
+    InvalidJson(String),
+    #[error("{0}")]
+    Transport(ComponentError),
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let variable = |name: &str| std::env::var(name).unwrap_or_default();
+        let namespace = match arguments.namespace.as_str() {
+            "" => variable("VAULT_NAMESPACE"),
+            namespace => namespace.to_owned(),
+        };
+        Ok(Self {
+            client: HttpClient::new(&environment::http_client(variable)?)?,
+            arguments,
+            data: CachedValue::new(ctx),
+            namespace,
+            login: ArcSwapOption::empty(),
+            login_changed: Notify::new(),
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        let data = self.data.get();
+        Exports { data }
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let frequency = self.arguments.reread_frequency;
+        if frequency.is_zero() {
+            stop.cancelled().await;
+            return Ok(());
+        }
+        let (polls, exports) = (polls(frequency), || self.exports());
+        tokio::select! {
+            () = self.data.follow(polls, &stop, || self.read(), exports) => {}
+            () = self.keep_token_renewed() => {}
+        }
+        Ok(())
+    }
+}
+
+impl graph::FetchExports for Component {
+    async fn fetch(&self) -> Result<(), ComponentError> {
+        self.data.set(self.read().await?);
+        Ok(())
+    }
+}
+
+impl Component {
+    /// Logs in, and stores the token for later reads.
+    async fn log_in(&self) -> Result<Arc<Login>, ComponentError> {
+        let auth = self.arguments.auth.first().ok_or("no auth block is set")?;
+        let login = Arc::new(auth.log_in(self).await?);
+        self.login.store(Some(login.clone()));
+        self.login_changed.notify_one();
+        Ok(login)
+    }
+
+    /// Renews the current token before it expires. Never returns.
+    async fn keep_token_renewed(&self) {
+        loop {
+            let login = self.login.load_full();
+            let delay = login
+                .as_ref()
+                .and_then(|login| login.lease?.renewal_delay());
+            let Some((login, delay)) = login.zip(delay) else {
+                self.login_changed.notified().await;
+                continue;
+            };
+            let changed = tokio::time::timeout(delay, self.login_changed.notified());
+            if changed.await.is_ok() {
+                continue;
+            }
+            let renewal = self.request(Method::PUT, "auth/token/renew-self", &login.token, None);
+            match renewal.await {
+                Ok(response) => {
+                    let renewed = Login {
+                        token: login.token.clone(),
+                        lease: Lease::from_response(&response),
+                    };
+                    // A read may have logged in again in the meantime.
+                    self.login
+                        .compare_and_swap(&Some(login), Some(Arc::new(renewed)));
+                }
+                Err(error) => tracing::warn!("failed to renew the Vault token: {error}"),
+            }
+        }
+    }
+
+    /// Requests the secret with the current token, or with a new one if that has become invalid.
+    async fn request_secret(&self, path: &str) -> Result<Json, ComponentError> {
+        let is_valid = |login: &Arc<Login>| !login.lease.is_some_and(|lease| lease.has_expired());
+        if let Some(login) = self.login.load_full().filter(is_valid) {
+            match self.request(Method::GET, path, &login.token, None).await {
+                Err(RequestError::Status {
+                    status: StatusCode::FORBIDDEN,
+                    ..
+                }) => {}
+                response => return Ok(response?),
+            }
+        }
+        let login = self.log_in().await?;
+        Ok(self.request(Method::GET, path, &login.token, None).await?)
+    }
+
+    /// Reads the secret's string values.
+    async fn read(&self) -> Result<Data, ComponentError> {
+        let place = self.arguments.place()?;
+        let answer = self.request_secret(&place).await?;
+        let Some(data) = answer["data"]["data"].as_object() else {
+            return Err(format!(
+                "{place} has no data: check that the secrets engine is KV version 2"
+            )
+            .into());
+        };
+        let text = |(name, value): (&String, &Json)| match value.as_str() {
+            Some(value) => Some((name.clone(), Secret::new(value))),
+            None => {
+                tracing::warn!("skipping {name:?} in {place}: the value is not a string");
+                None
+            }
+        };
+        Ok(data.iter().filter_map(text).collect())
+    }
+
+    /// Sends a request to a path under `/v1`, retrying transient failures.
+    async fn request(
+        &self,
+        method: Method,
+        path: &str,
+        token: &Secret,
+        body: Option<&Json>,
+    ) -> Result<Json, RequestError> {
+        let options = &self.arguments.client_options;
+        let mut backoff = options.min_retry_wait;
+        let mut retries = options.max_retries;
+        loop {
+            let error = match self.send(method.clone(), path, token, body).await {
+                Ok(response) if response.status().is_success() => {
+                    return serde_json::from_slice(response.body())
+                        .map_err(|_| RequestError::InvalidJson(path.to_owned()));
+                }
+                Ok(response) if response.status().is_server_error() => {
+                    status_error(path, &response)
+                }
+                Ok(response) => return Err(status_error(path, &response)),
+                Err(error) => RequestError::Transport(error),
+            };
+            if retries == 0 {
+                return Err(error);
+            }
+            retries -= 1;
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(options.max_retry_wait);
+        }
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        token: &Secret,
+        body: Option<&Json>,
+    ) -> Result<Response<Bytes>, ComponentError> {
+        let server = self.arguments.server.trim_end_matches('/');
+        let place: Uri = format!("{server}/v1/{path}")
+            .parse()
+            .map_err(|_| format!("{path:?} is not a valid path"))?;
+        let mut request =
+            Request::new(body.map_or_else(Bytes::new, |body| body.to_string().into()));
+        *request.method_mut() = method;
+        *request.uri_mut() = place;
+        for (name, value) in [(TOKEN, token.expose()), (NAMESPACE, &self.namespace)] {
+            if !value.is_empty() {
+                let mut value = HeaderValue::from_str(value.trim())
+                    .map_err(|_| format!("the value of {name} is not a valid HTTP header value"))?;
+                value.set_sensitive(true);
+                request.headers_mut().insert(name, value);
+            }
+        }
+        let limit = self.arguments.client_options.timeout;
+        Ok(self
+            .client
+            .send_whole(request, limit, ANSWER_BYTES_MAX)
+            .await?)
+    }
+}
+
+/// Reads Vault's error response.
+fn status_error(path: &str, response: &Response<Bytes>) -> RequestError {
+    let body: Json = serde_json::from_slice(response.body()).unwrap_or_default();
+    let errors = body["errors"].as_array().into_iter().flatten();
+    let errors: Vec<&str> = errors.filter_map(Json::as_str).collect();
+    RequestError::Status {
+        path: path.to_owned(),
+        status: response.status(),
+        errors: errors.join("; "),
+    }
+}

@@ -1,0 +1,166 @@
+//! Persistent state: the gateway's ID and the last successfully loaded configuration.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+/// Subdirectory of the storage path for cached configurations, as in Alloy.
+const FOLDER: &str = "remotecfg";
+
+/// The file that holds the generated ID, like Alloy's `alloy_seed.json`.
+const SEED: &str = "corten_seed.json";
+
+#[derive(Serialize, Deserialize)]
+struct InstanceSeed {
+    #[serde(rename = "UID")]
+    id: String,
+    created_at: String,
+    version: String,
+}
+
+/// Returns the gateway's ID, which is stable across restarts.
+///
+/// # Errors
+/// Fails if a new ID cannot be saved.
+pub(super) fn identifier(storage: &Path) -> Result<String, String> {
+    let path = storage.join(SEED);
+    if let Ok(text) = fs::read(&path)
+        && let Ok(seed) = serde_json::from_slice::<InstanceSeed>(&text)
+        && !seed.id.is_empty()
+    {
+        return Ok(seed.id);
+    }
+    let seed = InstanceSeed {
+        id: random_identifier(),
+        created_at: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+    };
+    let text = serde_json::to_vec(&seed).map_err(|error| error.to_string())?;
+    write(&path, &text).map_err(|error| {
+        let path = path.display();
+        format!("cannot save the gateway's identifier to {path}: {error}; set id instead")
+    })?;
+    Ok(seed.id)
+}
+
+/// A random UUID (RFC 9562, version 4).
+fn random_identifier() -> String {
+    let mut bytes: [u8; 16] = rand::random();
+    bytes[6] = bytes[6] & 0x0f | 0x40;
+    bytes[8] = bytes[8] & 0x3f | 0x80;
+    let number = u128::from_be_bytes(bytes);
+    let text = format!("{number:032x}");
+    let parts = [
+        &text[..8],
+        &text[8..12],
+        &text[12..16],
+        &text[16..20],
+        &text[20..],
+    ];
+    parts.join("-")
+}
+
+/// The on-disk cache of the last good configuration.
+#[derive(Clone, Debug)]
+pub(super) struct ConfigCache {
+    path: PathBuf,
+}
+
+impl ConfigCache {
+    /// Derives the cache path from `properties`, so that each combination of server and gateway has
+    /// its own file.
+    pub(super) fn new(storage: &Path, properties: &str) -> Self {
+        let sum = Sha256::digest(properties);
+        let name: String = sum
+            .iter()
+            .take(8)
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
+        Self {
+            path: storage.join(FOLDER).join(name),
+        }
+    }
+
+    /// Reads the cached configuration, if any.
+    ///
+    /// # Errors
+    /// Fails if the file exists but cannot be read.
+    pub(super) async fn read(&self) -> Result<Option<String>, String> {
+        match tokio::fs::read_to_string(&self.path).await {
+            Ok(text) => Ok(Some(text)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => {
+                let path = self.path.display();
+                Err(format!("cannot read the configuration in {path}: {error}"))
+            }
+        }
+    }
+
+    /// Caches a successfully loaded configuration.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written. The previous one is left intact.
+    pub(super) async fn write(&self, text: String) -> Result<(), String> {
+        let path = self.path.clone();
+        let written = tokio::task::spawn_blocking(move || write(&path, text.as_bytes())).await;
+        let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
+        written.map_err(|error| format!("cannot write {}: {error}", self.path.display()))
+    }
+}
+
+/// Writes a file atomically, readable only by its owner.
+fn write(path: &Path, text: &[u8]) -> io::Result<()> {
+    use std::os::unix::fs::OpenOptionsExt;
+
+    if let Some(folder) = path.parent() {
+        fs::create_dir_all(folder)?;
+    }
+    let new = path.with_extension("new");
+    let mut file = fs::OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&new)?;
+    io::Write::write_all(&mut file, text)?;
+    file.sync_all()?;
+    fs::rename(&new, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn identifier_is_persistent() {
+        let folder = tempfile::tempdir().unwrap();
+        let first = identifier(folder.path()).unwrap();
+        assert_eq!(identifier(folder.path()).unwrap(), first);
+        let parts: Vec<usize> = first.split('-').map(str::len).collect();
+        assert_eq!(parts, [8, 4, 4, 4, 12], "{first}");
+        assert_eq!(&first[14..15], "4");
+        fs::write(folder.path().join(SEED), "broken").unwrap();
+        assert_ne!(identifier(folder.path()).unwrap(), first);
+    }
+
+    #[tokio::test]
+    async fn cache_is_separate_per_server_and_gateway() {
+        let folder = tempfile::tempdir().unwrap();
+        let (one, other) = (
+            ConfigCache::new(folder.path(), "a"),
+            ConfigCache::new(folder.path(), "b"),
+        );
+        assert_eq!(one.read().await, Ok(None));
+        one.write("logging { }".to_owned()).await.unwrap();
+        one.write("tracing { }".to_owned()).await.unwrap();
+        assert_eq!(one.read().await, Ok(Some("tracing { }".to_owned())));
+        assert_eq!(other.read().await, Ok(None));
+        fs::write(&one.path, [0xff]).unwrap();
+        assert!(one.read().await.unwrap_err().contains("cannot read"));
+    }
+}

@@ -1,0 +1,106 @@
+//! The delivery rate of each destination over the last minute.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::{INTERVAL, QueueLabels};
+
+/// The averaging window. It smooths out large requests sent every few seconds, and shows a stall
+/// within a minute.
+const WINDOW: Duration = Duration::from_secs(60);
+
+/// A delivery rate.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct DeliveryRate {
+    /// Items per second.
+    pub items: f64,
+    /// Stored bytes per second.
+    pub bytes: f64,
+}
+
+/// A destination's delivered totals at one time.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DeliveredTotals {
+    pub(super) items: u64,
+    pub(super) bytes: u64,
+}
+
+/// The samples of the last minute for each destination, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct DeliveryRates(Mutex<HashMap<QueueLabels, VecDeque<(Instant, DeliveredTotals)>>>);
+
+impl DeliveryRates {
+    /// Records a sample; call it every [`INTERVAL`]. Destinations that are not listed are removed.
+    pub(super) fn observe(&self, now: Instant, delivered: Vec<(QueueLabels, DeliveredTotals)>) {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut before = std::mem::take(&mut *known);
+        for (labels, delivered) in delivered {
+            let mut looks = before.remove(&labels).unwrap_or_default();
+            looks.push_back((now, delivered));
+            // Keep one sample from before the window as the base.
+            while looks
+                .get(1)
+                .is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW)
+            {
+                looks.pop_front();
+            }
+            known.insert(labels, looks);
+        }
+    }
+
+    /// The rate of a destination whose current totals are `delivered`.
+    pub(super) fn of(
+        &self,
+        now: Instant,
+        labels: &QueueLabels,
+        delivered: DeliveredTotals,
+    ) -> DeliveryRate {
+        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let first = known.get(labels).and_then(|looks| looks.front());
+        let Some((at, before)) = first else {
+            return DeliveryRate::default();
+        };
+        // A shorter interval would overstate the rate of a new destination.
+        let seconds = now.duration_since(*at).max(INTERVAL).as_secs_f64();
+        let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
+        DeliveryRate {
+            items: rate(delivered.items, before.items),
+            bytes: rate(delivered.bytes, before.bytes),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rate_covers_only_the_last_minute() {
+        let (speeds, begun) = (DeliveryRates::default(), Instant::now());
+        let labels = QueueLabels {
+            component: "a.b.c".into(),
+            signal: "logs",
+            tenant: String::new(),
+        };
+        // Ten items of 100 bytes per second for two minutes, then nothing.
+        let at = |second: u64| DeliveredTotals {
+            items: 10 * second.min(120),
+            bytes: 1000 * second.min(120),
+        };
+        let mut seen = Vec::new();
+        for second in (0..=185).step_by(5) {
+            let now = begun + Duration::from_secs(second);
+            seen.push(speeds.of(now, &labels, at(second)).items.round());
+            speeds.observe(now, vec![(labels.clone(), at(second))]);
+        }
+        assert_eq!((seen[0], seen[1], seen[24]), (0.0, 10.0, 10.0));
+        assert_eq!((seen[30], seen[37]), (5.0, 0.0));
+        speeds.observe(begun, Vec::new());
+        assert_eq!(speeds.of(begun, &labels, at(9)), DeliveryRate::default());
+    }
+}

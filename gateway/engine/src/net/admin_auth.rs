@@ -1,0 +1,320 @@
+//! TLS and authentication settings of the admin server.
+//!
+//! Until the first configuration is loaded, its requirements are unknown, so only probes are
+//! allowed. After that, the `http` block sets them through a [`AdminAuthHandle`], and they are cleared when
+//! the last hold is dropped. A reload creates the new hold before it drops the old one, so
+//! authentication stays enforced.
+
+use std::sync::{
+    Arc, Mutex, MutexGuard, PoisonError,
+    atomic::{AtomicBool, Ordering},
+};
+
+use arc_swap::ArcSwapOption;
+use base64::{Engine, prelude::BASE64_STANDARD};
+use http::{HeaderMap, header::AUTHORIZATION};
+use percent_encoding::percent_decode_str;
+use sha2::{Digest, Sha256};
+
+use super::tls::{ServerTls, ServerTlsHandle};
+
+/// The paths that are allowed before the first configuration is loaded.
+const PROBES: [&str; 2] = ["/-/ready", "/-/healthy"];
+
+/// The admin server's current TLS and authentication settings. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct AdminAuth {
+    shared: Arc<AdminAuthState>,
+}
+
+#[derive(Debug, Default)]
+struct AdminAuthState {
+    encryption: ServerTlsHandle,
+    lock: ArcSwapOption<AdminCredentials>,
+    /// Whether a configuration has been loaded.
+    configured: AtomicBool,
+    holders: Mutex<HandleCount>,
+}
+
+#[derive(Debug, Default)]
+struct HandleCount {
+    count: usize,
+    /// Set during shutdown, after which the settings no longer change.
+    sealed: bool,
+}
+
+/// The result of checking a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuthDecision {
+    /// The request is allowed.
+    Pass,
+    /// No configuration has been loaded yet.
+    NotConfigured,
+    /// Credentials are missing or invalid.
+    Unauthenticated,
+}
+
+impl AdminAuth {
+    /// The TLS settings for the admin server.
+    pub fn encryption(&self) -> ServerTlsHandle {
+        self.shared.encryption.clone()
+    }
+
+    /// Returns a handle for changing the settings. They stay unchanged until [`AdminAuthHandle::apply`] is
+    /// called.
+    pub fn hold(&self) -> AdminAuthHandle {
+        self.shared.holders().count += 1;
+        AdminAuthHandle {
+            shared: self.shared.clone(),
+        }
+    }
+
+    /// Records that a configuration is loaded and has applied its settings.
+    pub fn configured(&self) {
+        self.shared.configured.store(true, Ordering::Relaxed);
+    }
+
+    /// Freezes the settings until the process exits, even if all holds are dropped.
+    pub fn seal(&self) {
+        self.shared.holders().sealed = true;
+    }
+
+    /// Checks a request. `path` is the raw, percent-encoded path.
+    pub fn check(&self, path: &str, headers: &HeaderMap) -> AuthDecision {
+        if !self.shared.configured.load(Ordering::Relaxed) {
+            return if PROBES.contains(&path) {
+                AuthDecision::Pass
+            } else {
+                AuthDecision::NotConfigured
+            };
+        }
+        match &*self.shared.lock.load() {
+            Some(lock) if lock.covers(path) && !lock.opens_for(headers) => {
+                AuthDecision::Unauthenticated
+            }
+            _ => AuthDecision::Pass,
+        }
+    }
+
+    /// Whether a user is configured.
+    pub fn has_user(&self) -> bool {
+        self.shared.lock.load().is_some()
+    }
+
+    /// Whether the headers contain the configured user's credentials, even if the path does not
+    /// require them.
+    pub fn is_logged_in(&self, headers: &HeaderMap) -> bool {
+        let lock = self.shared.lock.load();
+        lock.as_ref().is_some_and(|lock| lock.opens_for(headers))
+    }
+}
+
+/// A handle for changing the settings.
+#[derive(Debug)]
+pub struct AdminAuthHandle {
+    shared: Arc<AdminAuthState>,
+}
+
+impl AdminAuthHandle {
+    /// Applies new TLS and authentication settings.
+    pub fn apply(&self, tls: Option<Arc<ServerTls>>, lock: Option<Arc<AdminCredentials>>) {
+        let holders = self.shared.holders();
+        if !holders.sealed {
+            self.shared.set(tls, lock);
+        }
+    }
+}
+
+impl Drop for AdminAuthHandle {
+    fn drop(&mut self) {
+        let mut holders = self.shared.holders();
+        holders.count -= 1;
+        if holders.count == 0 && !holders.sealed {
+            self.shared.set(None, None);
+        }
+    }
+}
+
+impl AdminAuthState {
+    fn set(&self, tls: Option<Arc<ServerTls>>, lock: Option<Arc<AdminCredentials>>) {
+        self.encryption.set(tls);
+        self.lock.store(lock);
+    }
+
+    fn holders(&self) -> MutexGuard<'_, HandleCount> {
+        self.holders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A user name and password, and the paths that require them.
+#[derive(Debug)]
+pub struct AdminCredentials {
+    username: [u8; 32],
+    password: [u8; 32],
+    paths: Vec<String>,
+    covers_paths: bool,
+}
+
+impl AdminCredentials {
+    /// Requires the credentials for paths with one of the given prefixes, or for all other paths if
+    /// `covers_paths` is false.
+    pub fn new(username: &str, password: &str, paths: Vec<String>, covers_paths: bool) -> Self {
+        // Digests are compared, so that timing does not reveal the length.
+        Self {
+            username: Sha256::digest(username).into(),
+            password: Sha256::digest(password).into(),
+            paths,
+            covers_paths,
+        }
+    }
+
+    fn covers(&self, path: &str) -> bool {
+        // Routes match percent-decoded paths, so the filter must too.
+        let path = percent_decode_str(path).decode_utf8_lossy();
+        let begins = self.paths.iter().any(|start| path.starts_with(start));
+        begins == self.covers_paths
+    }
+
+    fn opens_for(&self, headers: &HeaderMap) -> bool {
+        let Some((username, password)) = credentials(headers) else {
+            return false;
+        };
+        let username = equal(&self.username, &Sha256::digest(username).into());
+        let password = equal(&self.password, &Sha256::digest(password).into());
+        username & password
+    }
+}
+
+/// Extracts the basic auth user name and password.
+fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
+    let value = headers.get(AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, encoded) = value.split_once(' ')?;
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return None;
+    }
+    let decoded = BASE64_STANDARD.decode(encoded).ok()?;
+    let text = String::from_utf8(decoded).ok()?;
+    let (username, password) = text.split_once(':')?;
+    Some((username.to_owned(), password.to_owned()))
+}
+
+/// Compares two digests in constant time.
+fn equal(one: &[u8; 32], other: &[u8; 32]) -> bool {
+    let pairs = one.iter().zip(other);
+    pairs.fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+
+    fn asks_as(user: &str) -> HeaderMap {
+        let value = format!("Basic {}", BASE64_STANDARD.encode(user));
+        let value = HeaderValue::from_str(&value).unwrap();
+        HeaderMap::from_iter([(AUTHORIZATION, value)])
+    }
+
+    fn lock(paths: &[&str], covers_paths: bool) -> Option<Arc<AdminCredentials>> {
+        let paths = paths.iter().map(|path| (*path).to_owned()).collect();
+        Some(Arc::new(AdminCredentials::new(
+            "ann",
+            "secret",
+            paths,
+            covers_paths,
+        )))
+    }
+
+    #[test]
+    fn only_probes_pass_before_the_first_configuration() {
+        let gate = AdminAuth::default();
+        let nobody = HeaderMap::new();
+        assert_eq!(gate.check("/-/ready", &nobody), AuthDecision::Pass);
+        assert_eq!(gate.check("/-/healthy", &nobody), AuthDecision::Pass);
+        assert_eq!(gate.check("/metrics", &nobody), AuthDecision::NotConfigured);
+        assert_eq!(
+            gate.check("/-/reload", &nobody),
+            AuthDecision::NotConfigured
+        );
+        gate.configured();
+        assert_eq!(gate.check("/metrics", &nobody), AuthDecision::Pass);
+    }
+
+    #[test]
+    fn filter_selects_the_protected_paths() {
+        let gate = AdminAuth::default();
+        gate.configured();
+        let hold = gate.hold();
+        let cases: [(&[&str], bool, &str, bool); 8] = [
+            (&["/metrics"], true, "/metrics", true),
+            (&["/metrics"], true, "/-/ready", false),
+            (&["/metrics"], true, "/%6Detrics", true),
+            (
+                &["/api/v0/web/components/a b"],
+                true,
+                "/api/v0/web/components/a%20b",
+                true,
+            ),
+            (&["/metrics"], false, "/metrics", false),
+            (&["/metrics"], false, "/-/reload", true),
+            (&[], false, "/metrics", true),
+            // As in Alloy, a filter without paths protects nothing.
+            (&[], true, "/metrics", false),
+        ];
+        for (paths, covers, path, locked) in cases {
+            hold.apply(None, lock(paths, covers));
+            let expected = if locked {
+                AuthDecision::Unauthenticated
+            } else {
+                AuthDecision::Pass
+            };
+            let found = gate.check(path, &HeaderMap::new());
+            assert_eq!(found, expected, "{paths:?} {covers} {path}");
+            assert_eq!(gate.check(path, &asks_as("ann:secret")), AuthDecision::Pass);
+        }
+    }
+
+    #[test]
+    fn invalid_credentials_are_refused() {
+        let gate = AdminAuth::default();
+        gate.configured();
+        let hold = gate.hold();
+        hold.apply(None, lock(&[], false));
+        for user in ["ann:wrong", "bob:secret", "ann", "", ":", "ann:secret:more"] {
+            let found = gate.check("/metrics", &asks_as(user));
+            assert_eq!(found, AuthDecision::Unauthenticated, "{user:?}");
+        }
+        let mut bearer = HeaderMap::new();
+        bearer.insert(AUTHORIZATION, HeaderValue::from_static("Bearer ann:secret"));
+        assert_eq!(
+            gate.check("/metrics", &bearer),
+            AuthDecision::Unauthenticated
+        );
+    }
+
+    #[test]
+    fn authentication_stays_enforced_during_reloads() {
+        let gate = AdminAuth::default();
+        gate.configured();
+        let is_locked =
+            || gate.check("/metrics", &HeaderMap::new()) == AuthDecision::Unauthenticated;
+        let first = gate.hold();
+        first.apply(None, lock(&[], false));
+        // A configuration that failed to load.
+        drop(gate.hold());
+        assert!(is_locked());
+        let second = gate.hold();
+        drop(first);
+        assert!(is_locked());
+        second.apply(None, lock(&["/metrics"], true));
+        assert!(is_locked());
+        drop(second);
+        assert!(!is_locked());
+        let last = gate.hold();
+        last.apply(None, lock(&[], false));
+        gate.seal();
+        drop(last);
+        assert!(is_locked());
+    }
+}

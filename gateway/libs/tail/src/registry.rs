@@ -1,0 +1,238 @@
+//! State shared by a group of tailers, so that a rotated file whose new name matches another tailed
+//! path is not read twice.
+
+use std::{
+    collections::HashMap,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use crate::ReadPosition;
+
+/// Maximum number of positions remembered for files that are no longer read.
+pub const LEFT_MAX: usize = 10_000;
+
+/// How long to remember a file that was seen but never read.
+const SEEN_NANOSECONDS: u64 = 3_600_000_000_000;
+
+/// The registry of files shared by a group of tailers.
+#[derive(Debug, Default)]
+pub struct FileRegistry(Mutex<RegistryState>);
+
+#[derive(Debug, Default)]
+struct RegistryState {
+    /// The tailed paths.
+    logs: HashMap<PathBuf, TailedPath>,
+    /// When each unread file was first seen.
+    seen: HashMap<u64, u64>,
+    /// By [`crate::FileStat::id`].
+    files: HashMap<u64, TrackedFile>,
+    /// Positions by [`ReadPosition::text_key`], for recognizing copies and compressed versions, which have
+    /// other IDs.
+    texts: HashMap<u64, Vec<ReadPosition>>,
+    texts_count: usize,
+    /// Number of positions added since the last eviction.
+    remembered: usize,
+}
+
+/// The tailers of one path.
+#[derive(Debug, Default)]
+struct TailedPath {
+    count: usize,
+    /// The last time at which no unread file lay between the file being read and the file at the
+    /// path.
+    settled: u64,
+}
+
+#[derive(Debug, Default)]
+struct TrackedFile {
+    /// How far the file was read.
+    place: Option<ReadPosition>,
+    /// The path of the tailer that reads it.
+    reader: Option<Arc<Path>>,
+}
+
+impl FileRegistry {
+    /// Creates a registry with the saved positions of earlier files.
+    #[must_use]
+    pub fn new(places: impl IntoIterator<Item = ReadPosition>) -> Self {
+        let known = Self::default();
+        for place in places {
+            known.lock().remember(place);
+        }
+        known
+    }
+
+    fn lock(&self) -> MutexGuard<'_, RegistryState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn add_log(&self, path: &Path) {
+        let mut state = self.lock();
+        state.logs.entry(path.to_owned()).or_default().count += 1;
+    }
+
+    pub(crate) fn remove_log(&self, path: &Path) {
+        let logs = &mut self.lock().logs;
+        if let Some(log) = logs.get_mut(path) {
+            log.count -= 1;
+            if log.count == 0 {
+                logs.remove(path);
+            }
+        }
+    }
+
+    /// Whether this canonical path is being tailed.
+    pub(crate) fn is_log(&self, path: &Path) -> bool {
+        self.lock().logs.contains_key(path)
+    }
+
+    /// Records that the tailer of `path` has caught up with the file at that path.
+    pub(crate) fn settle(&self, path: &Path, now: u64) {
+        if let Some(log) = self.lock().logs.get_mut(path) {
+            log.settled = log.settled.max(now);
+        }
+    }
+
+    /// Returns when the tailer of `path` was last caught up.
+    pub(crate) fn settled(&self, path: &Path) -> u64 {
+        let state = self.lock();
+        state.logs.get(path).map_or(u64::MAX, |log| log.settled)
+    }
+
+    /// Returns when an unread file was first seen.
+    pub(crate) fn seen(&self, id: u64, now: u64) -> u64 {
+        let seen = &mut self.lock().seen;
+        if let Some(since) = seen.get_mut(&id) {
+            // The clock may have been set back.
+            *since = now.min(*since);
+            return *since;
+        }
+        seen.insert(id, now);
+        if seen.len().is_multiple_of(LEFT_MAX) {
+            seen.retain(|_, since| now.saturating_sub(*since) < SEEN_NANOSECONDS);
+        }
+        now
+    }
+
+    /// Records that a tailer starts reading a file.
+    pub(crate) fn enter(&self, id: u64, log: &Arc<Path>) {
+        let file = TrackedFile {
+            place: None,
+            reader: Some(log.clone()),
+        };
+        let mut state = self.lock();
+        state.seen.remove(&id);
+        state.files.insert(id, file);
+    }
+
+    /// Returns the path of the tailer that reads a file.
+    pub(crate) fn reader(&self, id: u64) -> Option<Arc<Path>> {
+        self.lock().files.get(&id)?.reader.clone()
+    }
+
+    /// Returns the position in a file that is no longer being read.
+    pub(crate) fn place(&self, id: u64) -> Option<ReadPosition> {
+        let state = self.lock();
+        let file = state.files.get(&id).filter(|file| file.reader.is_none());
+        file?.place
+    }
+
+    /// Returns the positions with this [`ReadPosition::text_key`].
+    pub(crate) fn read_positions(&self, key: u64) -> Vec<ReadPosition> {
+        let state = self.lock();
+        state.texts.get(&key).cloned().unwrap_or_default()
+    }
+
+    /// Returns the position in a file that is being read.
+    pub(crate) fn progress(&self, id: u64) -> Option<ReadPosition> {
+        let state = self.lock();
+        let file = state.files.get(&id).filter(|file| file.reader.is_some());
+        file?.place
+    }
+
+    /// Updates the position in a file that is being read.
+    pub(crate) fn read(&self, place: ReadPosition) {
+        if let Some(file) = self.lock().files.get_mut(&place.file) {
+            file.place = Some(place);
+        }
+    }
+
+    /// Records the position in a file that its tailer has moved on from.
+    pub(crate) fn remember(&self, place: ReadPosition) {
+        self.lock().remember(place);
+    }
+
+    /// Records that a tailer stops reading a file. Returns whether the position is kept, which is
+    /// useful only while the file exists.
+    pub(crate) fn leave(&self, place: ReadPosition, log: &Arc<Path>, is_there: bool) -> bool {
+        let mut state = self.lock();
+        let file = state.files.get(&place.file);
+        let is_readers = file.and_then(|file| file.reader.as_ref()) == Some(log);
+        if is_readers {
+            state.files.remove(&place.file);
+            if is_there {
+                state.remember(place)
+            } else {
+                state.remember_text(place)
+            }
+        }
+        is_readers && is_there
+    }
+}
+
+impl RegistryState {
+    /// Indexes a position by its contents.
+    fn remember_text(&mut self, place: ReadPosition) {
+        if place.offset == 0 || place.text == 0 {
+            return;
+        }
+        let places = self.texts.entry(place.text_key()).or_default();
+        if places.contains(&place) {
+            return;
+        }
+        places.push(place);
+        self.texts_count += 1;
+        if self.texts_count > 2 * LEFT_MAX {
+            let all = self.texts.values().flatten();
+            let mut times: Vec<u64> = all.map(|place| place.time).collect();
+            times.sort_unstable_by(|one, other| other.cmp(one));
+            let oldest = times[LEFT_MAX];
+            self.texts.retain(|_, places| {
+                places.retain(|place| place.time > oldest);
+                !places.is_empty()
+            });
+            self.texts_count = self.texts.values().map(Vec::len).sum();
+        }
+    }
+
+    fn remember(&mut self, place: ReadPosition) {
+        self.remember_text(place);
+        let file = self.files.entry(place.file).or_default();
+        let how_far = |place: ReadPosition| (place.time, place.offset);
+        if file
+            .place
+            .is_none_or(|known| how_far(known) <= how_far(place))
+        {
+            file.place = Some(place);
+        }
+        self.remembered += 1;
+        if self.remembered > LEFT_MAX {
+            self.remembered = 0;
+            self.forget();
+        }
+    }
+
+    /// Evicts the least recently modified files if too many finished ones are remembered.
+    fn forget(&mut self) {
+        let left = self.files.values().filter(|file| file.reader.is_none());
+        let mut times: Vec<u64> = left.filter_map(|file| Some(file.place?.time)).collect();
+        if times.len() > LEFT_MAX {
+            times.sort_unstable_by(|one, other| other.cmp(one));
+            let oldest = times[LEFT_MAX];
+            let is_young = |file: &TrackedFile| file.place.is_some_and(|place| place.time > oldest);
+            self.files
+                .retain(|_, file| file.reader.is_some() || is_young(file));
+        }
+    }
+}

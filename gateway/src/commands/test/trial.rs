@@ -1,0 +1,113 @@
+//! `corten rehearse`: runs one component on captured data for the web UI's "Try a change" page.
+//!
+//! It runs as a separate process so that it can use a simulated clock and have its time and memory
+//! limited.
+
+use std::{
+    collections::HashMap,
+    io::{self, Read},
+    process::ExitCode,
+    time::{Duration, SystemTime},
+};
+
+use rustix::process::{Resource, Rlimit, setrlimit};
+
+use super::{super::fail, runner::with_harness};
+use crate::{
+    admin::{TrialDiagnostic, TrialRequest, TrialResult},
+    app::trial::{alone, faults},
+    commands::write_out,
+    graph::{Stability, TestMode, standard_library},
+    test_mode::{
+        self,
+        text::{DisplayedFields, items},
+    },
+};
+
+/// The process's data segment limit.
+const MEMORY_BYTES: u64 = 1 << 30;
+
+/// Simulated time to wait for buffered output, such as complete traces or one-minute aggregates.
+const FLUSH_WAIT: Duration = Duration::from_secs(61);
+
+/// Maximum number of items returned, and of characters per item.
+const ITEMS_MAX: usize = 500;
+const CHARACTERS_MAX: usize = 8000;
+
+/// Reads a [`TrialRequest`] from standard input, and writes its [`TrialResult`].
+pub fn run_trial() -> ExitCode {
+    let limit = Rlimit {
+        current: Some(MEMORY_BYTES),
+        maximum: Some(MEMORY_BYTES),
+    };
+    let mut text = String::new();
+    let answered = setrlimit(Resource::Data, limit)
+        .map_err(|error| error.to_string())
+        .and_then(|()| {
+            io::stdin()
+                .read_to_string(&mut text)
+                .map_err(|error| error.to_string())
+        })
+        .and_then(|_| {
+            serde_json::from_str::<TrialRequest>(&text).map_err(|error| error.to_string())
+        })
+        .map(|task| run_task(&task))
+        .and_then(|answer| serde_json::to_string(&answer).map_err(|error| error.to_string()))
+        .and_then(|text| write_out(&text));
+    answered.map_or_else(fail, |()| ExitCode::SUCCESS)
+}
+
+fn run_task(task: &TrialRequest) -> TrialResult {
+    let found = faults(&alone(&task.after)).into_iter();
+    let found: Vec<TrialDiagnostic> = found
+        .map(|(line, is_error, message)| TrialDiagnostic {
+            line,
+            is_error,
+            message,
+        })
+        .collect();
+    let runs = !task.input.is_empty() && !found.iter().any(|found| found.is_error);
+    let outcome = |block: &str| runs.then(|| outcome(task, block));
+    TrialResult {
+        before: outcome(&task.before),
+        after: outcome(&task.after),
+        found,
+    }
+}
+
+/// Runs a block on the input and returns its output.
+fn outcome(task: &TrialRequest, block: &str) -> Result<Vec<String>, String> {
+    let test_mode = TestMode {
+        part: test_mode::part,
+        handle: test_mode::handle,
+        exports: HashMap::new(),
+        modules: HashMap::new(),
+        library: standard_library(),
+    };
+    let (files, stability) = (alone(block), Stability::Experimental);
+    with_harness(
+        &files,
+        stability,
+        test_mode,
+        SystemTime::now(),
+        async |mut harness| {
+            harness.watch(&task.component).await?;
+            harness
+                .send_input(&task.component, &task.input, &task.tenant)
+                .await?;
+            harness.pass(FLUSH_WAIT).await;
+            if let Some(refusal) = harness.refusals().into_iter().next() {
+                return Err(refusal);
+            }
+            let actual = harness.output(&task.component).await?;
+            let items = actual
+                .iter()
+                .flat_map(|batch| items(&batch.payload, DisplayedFields::ALL));
+            let cut = |item: String| match item.char_indices().nth(CHARACTERS_MAX) {
+                Some((end, _)) => format!("{}…", &item[..end]),
+                None => item,
+            };
+            Ok(items.take(ITEMS_MAX).map(cut).collect())
+        },
+    )
+}

@@ -1,0 +1,200 @@
+//! Checks the dependencies between the modules of the gateway and the engine.
+
+use std::{collections::BTreeSet, fs, path::Path};
+
+/// Each module, with the modules that it may depend on.
+const LAYERS: &[(&str, &[&str])] = &[
+    ("batch", &[]),
+    ("discovery", &[]),
+    ("relabel", &[]),
+    ("telemetry", &[]),
+    ("trail", &["batch"]),
+    ("net", &["batch", "telemetry"]),
+    ("cluster", &["batch", "net", "telemetry"]),
+    ("ledger", &["batch", "telemetry"]),
+    ("storage", &["telemetry"]),
+    (
+        "services",
+        &[
+            "batch",
+            "cluster",
+            "ledger",
+            "net",
+            "storage",
+            "telemetry",
+            "trail",
+        ],
+    ),
+    ("graph", &["batch", "services", "telemetry", "trail"]),
+    (
+        "delivery",
+        &[
+            "batch",
+            "cluster",
+            "graph",
+            "ledger",
+            "net",
+            "services",
+            "telemetry",
+            "trail",
+        ],
+    ),
+    ("alloy", &["graph", "registry"]),
+    ("registry", &["alloy", "batch", "graph"]),
+    ("test_mode", &["batch", "graph", "registry"]),
+    ("usage", &["batch", "graph"]),
+    (
+        "app",
+        &[
+            "alloy",
+            "batch",
+            "cluster",
+            "graph",
+            "ledger",
+            "registry",
+            "services",
+            "telemetry",
+            "test_mode",
+            "usage",
+        ],
+    ),
+    (
+        "admin",
+        &[
+            "app",
+            "batch",
+            "cluster",
+            "delivery",
+            "discovery",
+            "graph",
+            "ledger",
+            "lsp",
+            "net",
+            "reference",
+            "relabel",
+            "telemetry",
+            "trail",
+            "usage",
+        ],
+    ),
+    ("cli", &["batch", "graph", "net"]),
+    ("reference", &["alloy", "cli", "graph", "registry"]),
+    ("lsp", &["app", "graph", "reference", "registry"]),
+    (
+        "commands",
+        &[
+            "admin",
+            "alloy",
+            "app",
+            "batch",
+            "cli",
+            "cluster",
+            "delivery",
+            "graph",
+            "lsp",
+            "net",
+            "reference",
+            "registry",
+            "services",
+            "telemetry",
+            "test_mode",
+        ],
+    ),
+];
+
+#[test]
+fn modules_depend_only_on_lower_layers() {
+    let crates = ["src", "engine/src"].map(|root| Path::new(env!("CARGO_MANIFEST_DIR")).join(root));
+    let mut wrong = Vec::new();
+    for (module, allowed) in LAYERS {
+        let mut text = String::new();
+        for root in &crates {
+            let file = root.join(format!("{module}.rs"));
+            if file.exists() {
+                text.push_str(&fs::read_to_string(&file).unwrap());
+            }
+            read(&root.join(module), &mut text);
+        }
+        assert!(!text.is_empty(), "{module} does not exist");
+        for used in named(&text) {
+            // `boxed` is an attribute macro, not a module.
+            let is_module = used != "boxed";
+            if is_module && used != *module && !allowed.contains(&used.as_str()) {
+                wrong.push(format!("{module} uses {used}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn every_module_has_its_layer() {
+    let libraries = [
+        include_str!("../../src/lib.rs"),
+        include_str!("../../engine/src/lib.rs"),
+    ];
+    let modules = libraries
+        .iter()
+        .flat_map(|library| library.lines())
+        .filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
+    for module in modules {
+        assert!(
+            LAYERS.iter().any(|(name, _)| *name == module),
+            "{module} has no layer"
+        );
+    }
+}
+
+fn read(folder: &Path, text: &mut String) {
+    let Ok(entries) = fs::read_dir(folder) else {
+        return;
+    };
+    for entry in entries {
+        let path = entry.expect("the sources can be listed").path();
+        if path.is_dir() {
+            read(&path, text);
+        } else if path.extension().is_some_and(|end| end == "rs")
+            && path.file_stem().is_none_or(|stem| stem != "tests")
+        {
+            text.push_str(&fs::read_to_string(&path).expect("the sources can be read"));
+        }
+    }
+}
+
+/// The first path segment after each `crate::`, including inside braces.
+fn named(text: &str) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for rest in text.split("crate::").skip(1) {
+        if let Some(group) = rest.strip_prefix('{') {
+            let mut depth = 0;
+            let mut word = String::new();
+            let mut first = true;
+            for character in group.chars() {
+                match character {
+                    '{' => depth += 1,
+                    '}' if depth == 0 => break,
+                    '}' => depth -= 1,
+                    ',' if depth == 0 => first = true,
+                    _ if depth > 0 => continue,
+                    _ => {}
+                }
+                if first && (character.is_alphanumeric() || character == '_') {
+                    word.push(character);
+                } else if !word.is_empty() {
+                    names.insert(std::mem::take(&mut word));
+                    first = false;
+                }
+            }
+            if !word.is_empty() {
+                names.insert(word);
+            }
+        } else {
+            let end = rest
+                .find(|c: char| !c.is_alphanumeric() && c != '_')
+                .unwrap_or(rest.len());
+            names.insert(rest[..end].to_owned());
+        }
+    }
+    names.remove("");
+    names
+}
