@@ -119,7 +119,8 @@ impl OrderedBackend {
     fn store(&self, items: impl Iterator<Item = (String, i64)>) -> StatusCode {
         let mut stored = self.0.lock().unwrap();
         if !stored.is_up {
-            return StatusCode::SERVICE_UNAVAILABLE;
+            // A 503 would cause probes, which may overtake log lines as far as Loki allows.
+            return StatusCode::TOO_MANY_REQUESTS;
         }
         for (series, time) in items {
             let times = stored.timestamps.entry(series).or_default();
