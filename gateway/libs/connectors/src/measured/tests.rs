@@ -52,7 +52,7 @@ fn request() -> Vec<u8> {
 }
 
 fn definition(kind: MetricKind, conditions: &[&str], values: &[&str]) -> MetricDefinition {
-    let compile = |_: &str| Err("regular expressions are not used here".to_owned());
+    let compile = |_: &str| Err("regular expressions are not used here".into());
     MetricDefinition {
         name: "m".to_owned(),
         description: String::new(),
