@@ -7,10 +7,10 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
-    batch::{Batch, Consumer, Context, Payload, Refusal, Reservation},
+    batch::{self, Batch, Consumer, Context, Payload, Refusal, Reservation},
     cluster::{
-        ClusterNode, Open, Owners, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, Ring,
-        Workload,
+        ClusterNode, Lease, Open, Owners, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest,
+        Ring, Workload,
     },
     delivery::{Accepted, Intake},
     graph::ComponentContext,
@@ -27,11 +27,11 @@ const RING_CHANGE_WAIT: Duration = Duration::from_secs(2);
 
 /// Splits one kind of payload by owner and serialises it for peers.
 pub trait ShardFormat: Send + Sync + 'static {
-    /// Whether the backend rejects data that arrives out of order.
+    /// Whether the backend rejects data of this signal that arrives out of order.
     ///
     /// If so, no other node stores a shard while its owner is unavailable: that node would deliver
     /// it ahead of the owner's backlog. The client is told to retry instead.
-    fn is_ordered(&self) -> bool;
+    fn is_ordered(&self, signal: batch::Signal) -> bool;
 
     /// Splits a payload into one shard per owner, given as an index into [`Ring::members`]. Keys
     /// that can be heavy enough to pin are recorded in `workload`.
@@ -127,7 +127,7 @@ impl ShardRouter {
     /// # Errors
     /// If the member did not confirm that the batch is durable.
     pub async fn give(&self, member: &str, batch: &Batch) -> Result<(), PeerError> {
-        self.send(member, batch).await.map(drop)
+        self.send(member, batch, None).await.map(drop)
     }
 
     /// Routes a request to the owners of its shards, and returns once all of them are durable.
@@ -135,7 +135,7 @@ impl ShardRouter {
     /// # Errors
     /// If any shard is refused. Other shards may have been stored.
     pub async fn submit(&self, batch: Batch) -> Result<Accepted, Refusal> {
-        let owners = self.cluster.owners().borrow().clone();
+        let (owners, lease) = self.owners_for(&batch).await;
         let Some((me, ring)) = owners.shared() else {
             return self.store(batch).await;
         };
@@ -144,14 +144,27 @@ impl ShardRouter {
             // The original keeps its compressed form.
             return self.store(batch).await;
         }
-        let tasks = shards.into_iter().map(|(owner, shard)| async move {
+        let fingerprint = owners.fingerprint();
+        let leases = std::iter::repeat_n(lease, shards.len());
+        let shards = shards.into_iter().zip(leases);
+        let tasks = shards.map(|((owner, shard), lease)| async move {
             if owner == me {
                 self.store(shard).await
             } else {
-                self.forward(owner, shard).await
+                self.forward(owner, shard, fingerprint, lease).await
             }
         });
         combine(join_all(tasks).await)
+    }
+
+    /// The owners by which to route a batch. Metrics wait until all members use the same ring, so
+    /// that the samples of a series do not alternate between two nodes.
+    async fn owners_for(&self, batch: &Batch) -> (Arc<Owners>, Lease) {
+        if batch.signal() == batch::Signal::Metrics {
+            self.cluster.agreed_owners().await
+        } else {
+            (self.cluster.owners().borrow().clone(), Lease::default())
+        }
     }
 
     fn split<'r>(
@@ -179,24 +192,31 @@ impl ShardRouter {
     }
 
     /// Forwards a shard to its owner or, if that is unreachable, to its owners in the next ring.
-    async fn forward(&self, owner: &str, shard: Batch) -> Result<Accepted, Refusal> {
+    async fn forward(
+        &self,
+        owner: &str,
+        shard: Batch,
+        fingerprint: u64,
+        lease: Lease,
+    ) -> Result<Accepted, Refusal> {
         let mut owners = self.cluster.owners();
         owners.mark_unchanged();
-        let failure = match self.send(owner, &shard).await {
+        let failure = match self.send(owner, &shard, Some(fingerprint)).await {
             Ok(accepted) => return Ok(accepted),
             Err(failure) => failure,
         };
         let PeerError::Unreachable(reason) = &failure else {
             return self.handle_failure(owner, shard, failure).await;
         };
+        drop(lease);
         let _ = timeout(RING_CHANGE_WAIT, owners.changed()).await;
         tracing::debug!(component = %self.component, owner, "rerouting a shard: {reason}");
-        let current = owners.borrow_and_update().clone();
+        let (current, _lease) = self.owners_for(&shard).await;
         let Some((me, ring)) = current.shared() else {
             return self.store(shard).await;
         };
         // The keys of a failed member are spread over all others.
-        let failure = &failure;
+        let (failure, fingerprint) = (&failure, current.fingerprint());
         let shards = self.split(&shard, ring, me)?.into_iter();
         let tasks = shards.map(|(successor, shard)| async move {
             if successor == me {
@@ -205,7 +225,7 @@ impl ShardRouter {
             if successor == owner {
                 return self.handle_failure(owner, shard, failure.clone()).await;
             }
-            match self.send(successor, &shard).await {
+            match self.send(successor, &shard, Some(fingerprint)).await {
                 Ok(accepted) => Ok(accepted),
                 Err(failure) => self.handle_failure(successor, shard, failure).await,
             }
@@ -216,13 +236,15 @@ impl ShardRouter {
     /// Stores a shard that `owner` did not accept on this node, or refuses the client.
     ///
     /// Storing it keeps one full disk from blocking every request. Ordered data is stored only if
-    /// the owner runs another configuration, in which the component may be missing or not clustered.
+    /// the owner refuses it and runs another configuration, in which the component may be missing or
+    /// not clustered.
     async fn handle_failure(
         &self,
         owner: &str,
         shard: Batch,
         failure: PeerError,
     ) -> Result<Accepted, Refusal> {
+        let has_responded = matches!(failure, PeerError::Refused(_));
         let refusal = match failure {
             PeerError::Refused(refusal) => refusal,
             PeerError::Unreachable(reason) => {
@@ -231,8 +253,8 @@ impl ShardRouter {
             }
         };
         let items = shard.items();
-        let may_fail_over =
-            !self.format.is_ordered() || self.cluster.runs_other_configuration(owner);
+        let may_fail_over = !self.format.is_ordered(shard.signal())
+            || (has_responded && self.cluster.runs_other_configuration(owner));
         if refusal.is_retryable() && may_fail_over {
             let accepted = self.store(shard).await?;
             self.failovers.inc_by(items);
@@ -245,7 +267,12 @@ impl ShardRouter {
         Err(refusal)
     }
 
-    async fn send(&self, member: &str, batch: &Batch) -> Result<Accepted, PeerError> {
+    async fn send(
+        &self,
+        member: &str,
+        batch: &Batch,
+        ring: Option<u64>,
+    ) -> Result<Accepted, PeerError> {
         let (signal, body) = self
             .format
             .encode(&batch.payload)
@@ -256,6 +283,7 @@ impl ShardRouter {
             tenant: batch.context.tenant.clone(),
             metadata: batch.context.metadata.clone(),
             client: batch.context.client,
+            ring: ring.filter(|_| signal == Signal::Metrics),
             body,
         };
         let PeerAck { rejected, message } = self.cluster.send(member, request).await?;
@@ -273,6 +301,9 @@ impl ShardRouter {
         if !self.signals.contains(&signal) {
             let message = format!("this node does not accept {signal}; the configurations differ");
             return Err(Refusal::unavailable("no_consumer", message));
+        }
+        if let Some(ring) = request.ring {
+            self.cluster.wait_for_handover_to(ring).await;
         }
         // The peer has validated the request, so a failure here is not the client's fault.
         let payload = self.format.decode(signal, request.body);

@@ -25,6 +25,7 @@ use crate::{
     delivery::{
         Verdict,
         bisect::progress::Progress,
+        classify::refusals::Rest,
         payload_format::{Passing, PayloadFormat},
     },
 };
@@ -206,7 +207,8 @@ impl QueueConsumer {
             (candidates(format, &mut scanned, accepted), scanned)
         });
         let (all, mut scanned) = listed.await.ok()?;
-        if all.is_empty() && state.failing().1 >= STALL_TIMEOUT {
+        let is_stalled = state.failing().1 >= STALL_TIMEOUT;
+        if all.is_empty() && is_stalled {
             self.dead_letter_remainders(scanned, state).await;
             return None;
         }
@@ -232,6 +234,13 @@ impl QueueConsumer {
                 prober.tried.clear();
             }
             prober.tried.insert(chosen.id);
+            // The only other items may be invalid ones, which no probe can deliver.
+            if is_stalled
+                && matches!(&verdict, Verdict::Refused(rejection) if rejection.rest != Rest::Unknown)
+            {
+                let scanned = self.scan(state, SCAN_BYTES_MIN).await?;
+                self.dead_letter_remainders(scanned, state).await;
+            }
             return None;
         }
         sender.health.record_accepted(false);
@@ -277,9 +286,13 @@ impl QueueConsumer {
     async fn scan(&self, state: &RetryState, bytes_max: u64) -> Option<Scanned> {
         let mut reader = self.queue.reader().ok()?;
         let (mut scanned, mut records, mut bytes) = (Vec::new(), 0, 0);
+        let order = self.cluster_order();
         while records < self.queue.pending_records()
             && bytes < bytes_max
             && let Some(entry) = read_pending(&mut reader).await
+            && order
+                .as_ref()
+                .is_none_or(|order| !order.must_wait(entry.record.accepted_at))
         {
             let saved = state.saved(entry.position);
             let initial = state.initial_state(entry.position);
