@@ -44,6 +44,9 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// does not slow down every restart by the whole timeout.
 const DRAIN_STALL_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// The same in a cluster, where leaving adds three seconds to every shutdown.
+const CLUSTER_DRAIN_STALL_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// How long shutdown waits for threads that are blocked on disk I/O.
 const THREADS_GRACE: Duration = Duration::from_secs(1);
 
@@ -145,10 +148,12 @@ async fn serve(
     let stability = options.config.stability.into();
     let app = App::new(services, stability, Box::new(move || sources.read()));
     let drain = options.drain_timeout.unwrap_or(DRAIN_TIMEOUT);
-    let stall = options
-        .drain_timeout
-        .is_none()
-        .then_some(DRAIN_STALL_TIMEOUT);
+    let stall = if app.services().tier().is_clustered() {
+        CLUSTER_DRAIN_STALL_TIMEOUT
+    } else {
+        DRAIN_STALL_TIMEOUT
+    };
+    let stall = options.drain_timeout.is_none().then_some(stall);
     let app = Arc::new(app.stopping_within(options.shutdown_deadline, drain, stall));
 
     let listener = app
