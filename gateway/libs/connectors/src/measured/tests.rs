@@ -52,7 +52,11 @@ fn request() -> Vec<u8> {
 }
 
 fn definition(kind: MetricKind, conditions: &[&str], values: &[&str]) -> MetricDefinition {
-    let compile = |_: &str| Err("regular expressions are not used here".into());
+    let compile = |_: &str| {
+        Err(ottl::RegexError::new(
+            "regular expressions are not used here",
+        ))
+    };
     MetricDefinition {
         name: "m".to_owned(),
         description: String::new(),
