@@ -1,4 +1,4 @@
-//! What a rule costs for a set of labels of ten, each action by itself, and a job as people write it.
+//! Benchmarks relabeling on sets of ten labels: each action on its own, and a typical job's rules.
 
 use std::hint::black_box;
 

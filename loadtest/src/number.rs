@@ -14,7 +14,7 @@ pub(crate) const ATTRIBUTE_LENGTH: usize = 48;
 /// Identifies an item by run, stream and sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Number {
-    /// The run, never 0: a trace id of zeros is invalid.
+    /// The run ID. It is never 0, because an all-zero trace ID is invalid.
     pub run: u32,
     /// The stream within the run: one worker of one connection.
     pub stream: u32,

@@ -219,7 +219,7 @@ impl Ledger {
     }
 }
 
-/// The sender's end of a stream of numbers.
+/// The sending side of a stream of numbered items.
 #[derive(Clone)]
 pub struct Stream {
     run: u32,

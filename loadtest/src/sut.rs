@@ -17,9 +17,9 @@ pub struct Wiring {
     pub http: SocketAddr,
     /// The system's admin server.
     pub admin: SocketAddr,
-    /// The backend that speaks gRPC.
+    /// The gRPC backend.
     pub backend_grpc: SocketAddr,
-    /// The backend that speaks HTTP.
+    /// The HTTP backend.
     pub backend_http: SocketAddr,
     /// The system's storage directory.
     pub storage: PathBuf,
@@ -81,7 +81,7 @@ pub struct Template {
 impl FromStr for Template {
     type Err = Error;
 
-    /// Splits at white space; there is no quoting.
+    /// Splits the command at whitespace. Quoting is not supported.
     fn from_str(text: &str) -> Result<Self, Error> {
         Self::new(text.split_whitespace().map(String::from).collect())
     }

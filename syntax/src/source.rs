@@ -33,7 +33,7 @@ pub struct Position {
     pub column: u32,
 }
 
-/// A range of bytes in a source file; `end` is exclusive.
+/// A byte range in a source file; `end` is exclusive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Span {
     /// The offset of the first byte.

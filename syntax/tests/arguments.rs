@@ -63,7 +63,7 @@ struct Match {
 
 #[derive(BlockEnum, Clone, Debug, PartialEq)]
 enum Stage {
-    /// Takes values out of a line.
+    /// Extracts values from a line.
     #[block("json")]
     Json(Json),
     Match(Match),

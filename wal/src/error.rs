@@ -6,7 +6,7 @@ use std::path::PathBuf;
 /// Why a WAL could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpenError {
-    /// Another process has it open.
+    /// Another process has the WAL open.
     Locked {
         /// The WAL directory.
         path: PathBuf,

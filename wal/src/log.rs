@@ -54,7 +54,7 @@ pub const NAME_BYTES_MAX: usize = 512;
 /// The size of the smallest payload that [`Wal::commit_sharing`] does not copy.
 pub const SHARED_BYTES_MIN: usize = LARGE;
 
-/// One record for a set of queues.
+/// One record to append to a set of queues.
 #[derive(Clone, Debug)]
 pub struct Append {
     /// The queues to append to. If the set is empty, nothing is written.

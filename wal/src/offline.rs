@@ -110,7 +110,7 @@ pub struct Contents {
     pub disk_bytes: u64,
     /// Its queues, by name.
     pub queues: Vec<QueueContents>,
-    /// Its streams: the sets of queues that records are stored for.
+    /// The streams, each of which stores the records for one set of queues.
     pub streams: Vec<StreamContents>,
     /// Its persistent counters, by name.
     pub tallies: Vec<(String, u64)>,

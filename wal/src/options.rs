@@ -67,7 +67,7 @@ pub struct QueueLimits {
     pub items: Option<u64>,
     /// The age of the oldest record since it was accepted.
     pub age: Option<Duration>,
-    /// What to do at the limit.
+    /// The policy when the limit is reached.
     pub policy: Policy,
 }
 
@@ -78,7 +78,7 @@ pub struct Options {
     pub path: PathBuf,
     /// The limit on pending bytes in the whole WAL. With `None`, only `disk_reserve_bytes` applies.
     pub budget_bytes: Option<u64>,
-    /// What to do at `budget_bytes`.
+    /// The policy when `budget_bytes` is reached.
     pub policy: Policy,
     /// Space to keep free on the file system, including the segments. Below it commits are refused,
     /// so that progress can still be recorded and space reclaimed. 256 MiB holds the segments,

@@ -98,7 +98,7 @@ async fn any_node_reports_a_traces_owner_and_outcome() {
     let expected = format!("<b>{}</b> did.", before[moved as usize]);
     assert!(page.contains(&expected), "{expected}: {page}");
 
-    // One without an error, and one with an error in its last span.
+    // One trace has no error, and the other has an error in its last span.
     send(grpc[0], 1, 0).await;
     send(grpc[1], 3, 3).await;
     for (trace, expected) in [(1, "no policy matched"), (3, "the policy errors")] {

@@ -192,7 +192,7 @@ async fn backpressure_uses_503() {
     let gateway = start(folder.path(), &backend, "").await;
     gateway.services.memory().set_limit(200);
     let answer = gateway.post(&scrape(3, 1).encode_to_vec(), &[]).await;
-    // 413 would be final, and 429 makes Prometheus drop.
+    // Prometheus drops the data after a 413 or 429 response.
     assert!(matches!(answer.status, 413 | 503), "{answer:?}");
     gateway.services.memory().set_limit(64 << 20);
     let held = gateway.services.memory().reserve(64 << 20).unwrap();

@@ -24,7 +24,7 @@ pub struct BatchView {
     pub content: BatchContent,
 }
 
-/// Items of a batch.
+/// The items of a batch.
 #[derive(Clone, Debug)]
 pub enum BatchContent {
     /// Log lines.

@@ -3,7 +3,7 @@
 crate::counters::counters! {
     /// A snapshot of a backend's counters.
     Counts of Counters {
-        /// Connections accepted, refused ones included.
+        /// Accepted connections, including those that were reset immediately.
         connections,
         /// Connections reset immediately by the refuse-connections fault.
         connections_refused,

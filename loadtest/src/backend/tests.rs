@@ -343,7 +343,7 @@ async fn a_partial_success_excuses_only_what_it_rejects() {
             scene.client.send(&request).await,
             Answer::Acked { rejected: 3 }
         );
-        // A gateway would have acknowledged the whole request before.
+        // A gateway would already have acknowledged the whole request.
         scene
             .stream
             .acknowledged(scene.stream.sending(), first, ITEMS);

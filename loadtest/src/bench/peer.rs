@@ -84,7 +84,7 @@ fn collector(wiring: &Wiring, compression: Option<&str>, durable: bool) -> Value
             },
         },
         "service": {
-            // Its metrics would listen on a fixed port.
+            // The peer's metrics server would listen on a fixed port.
             "telemetry": { "metrics": { "level": "none" } },
             "pipelines": { "logs": pipeline, "metrics": pipeline, "traces": pipeline },
         },

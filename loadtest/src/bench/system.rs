@@ -38,7 +38,7 @@ pub enum Kind {
         /// Whether its nodes form a cluster and route data to its owner.
         clustered: bool,
     },
-    /// Another gateway that does the same.
+    /// Another gateway with an equivalent configuration.
     Peer {
         /// Its executable.
         program: PathBuf,

@@ -21,7 +21,7 @@ use crate::{Encoding, Error, Signal, error::Context, generate::HEADROOM};
 /// The maximum response size, as OTLP recommends for clients.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// HTTP/2 windows, large enough that a request of some hundred kilobytes never waits for one.
+/// The HTTP/2 window size. It is large enough that typical requests never wait for flow control.
 const WINDOW_BYTES: u32 = 4 << 20;
 
 /// The connection timeout.
@@ -83,7 +83,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// `address` without a tenant, with the SDKs' timeout of ten seconds.
+    /// Creates a target without a tenant, with the SDKs' default timeout of ten seconds.
     pub fn new(protocol: Protocol, address: impl Into<String>) -> Self {
         Self {
             protocol,
@@ -93,7 +93,7 @@ impl Target {
         }
     }
 
-    /// The same, sending as `tenant`.
+    /// Sets the tenant to send as.
     pub fn as_tenant(self, tenant: Option<&str>) -> Self {
         Self {
             tenant: tenant.map(Into::into),

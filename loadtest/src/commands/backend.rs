@@ -85,7 +85,7 @@ impl Arguments {
     }
 }
 
-/// Lines of standard input. The thread that reads them ends with the input or the process.
+/// Reads standard input by lines, on a thread that runs until the input or the process ends.
 fn read_orders() -> mpsc::Receiver<String> {
     let (sender, receiver) = mpsc::channel(ORDERS_WAITING_MAX);
     std::thread::spawn(move || {

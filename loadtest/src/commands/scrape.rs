@@ -28,7 +28,7 @@ pub(crate) struct Arguments {
     /// How long a system runs before it is measured.
     #[arg(long, default_value = "45s", value_parser = units::duration)]
     warm_up: Duration,
-    /// How long it is measured.
+    /// Duration of the measurement.
     #[arg(long, default_value = "60s", value_parser = units::duration)]
     duration: Duration,
     /// The duration of a sink outage after the measurement, with a restart of the system halfway

@@ -52,7 +52,7 @@ const ASKED_MIN: u64 = 50;
 /// Progress is reported after every this many crashes.
 const TELL: u64 = 25;
 
-/// Requests in flight of the burst that fills segments.
+/// Concurrent requests in the burst that fills WAL segments.
 const SMALL_BURST: usize = 4;
 
 /// Requests in flight of the burst whose groups are large enough for SST ingestion.

@@ -21,7 +21,7 @@ use tokio::{io::AsyncReadExt, process::Command, time::sleep};
 use super::shell::run;
 use crate::{Error, error::Context};
 
-/// Shuts the file system of the first argument down, without a flush.
+/// Shuts down the file system named by the first argument, without flushing it.
 const SHUT_DOWN: &str =
     r#"open(F, "<", $ARGV[0]) && ioctl(F, 0x8004587D, $how = pack("I", 2)) or die $!"#;
 

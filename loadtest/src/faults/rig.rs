@@ -82,7 +82,7 @@ pub(super) struct Parts {
     pub(super) disk: Option<Disk>,
     /// More arguments for the gateway.
     pub(super) arguments: Vec<String>,
-    /// Requests in flight of each application and signal, if not the default.
+    /// Concurrent requests per client and signal, if not the default.
     pub(super) in_flight: Option<usize>,
 }
 
@@ -132,7 +132,7 @@ impl Rig {
         })
     }
 
-    /// Starts the gateway, waits until it is ready and lets the applications send.
+    /// Starts the gateway, waits until it is ready, and starts the load.
     pub(super) async fn set(options: &Options, parts: Parts) -> Result<Self, Error> {
         let mut rig = Self::begin(options, parts).await?;
         rig.test_bed.wait_ready(READY_LIMIT).await?;
@@ -178,7 +178,7 @@ impl Rig {
         ended.count() > 0
     }
 
-    /// The disk that the storage is on; an error if there is none.
+    /// Returns the disk that holds the storage path, or an error if the scenario has none.
     pub(super) fn disk(&self) -> Result<&Disk, Error> {
         let disk = self.disk.as_ref();
         disk.ok_or_else(|| Error::new("the gateway has no dedicated disk"))

@@ -43,7 +43,7 @@ pub struct Options {
     pub interval: Duration,
     /// How long a system runs before it is measured.
     pub warm_up: Duration,
-    /// How long it is measured.
+    /// Duration of the measurement.
     pub duration: Duration,
     /// The duration of a sink outage after the measurement. The system is restarted halfway through
     /// it. Zero disables the outage.

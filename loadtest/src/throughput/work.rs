@@ -38,9 +38,9 @@ pub enum Work {
     Tailed,
     /// Lines tailed from a file and processed by five stages.
     Staged,
-    /// Lines that come in push requests.
+    /// Log lines sent in push requests.
     Pushed,
-    /// Profiles that come in push requests.
+    /// Profiles sent in push requests.
     Profiles,
 }
 

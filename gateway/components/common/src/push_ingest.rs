@@ -1,5 +1,5 @@
-//! The entrance of a pipeline for those who push to it over HTTP: whose a request is, its body within the
-//! memory budget, and the way on within the server's time.
+//! The ingestion steps that HTTP push receivers share: identify the tenant, read the body within
+//! the memory budget, and submit the batch within the server's write timeout.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 
 use crate::{blocks::http_server::HttpServer, identity::ClientIdentifier};
 
-/// An entrance for data of one signal.
+/// Ingests pushed data of one signal.
 #[derive(Debug)]
 pub struct PushIngest {
     signal: Signal,
@@ -29,10 +29,10 @@ pub struct PushIngest {
 }
 
 impl PushIngest {
-    /// The entrance of the component that stands here.
+    /// Creates the ingestion path of the component in `ctx`.
     ///
     /// # Errors
-    /// If the tenant's header can be none.
+    /// If the tenant header name or the authentication is invalid.
     pub fn new(
         ctx: &ComponentContext,
         signal: Signal,
@@ -87,7 +87,8 @@ impl PushIngest {
         Ok((body, share))
     }
 
-    /// The same for clients that may send it in gzip, which has as many bytes at most when it is unpacked.
+    /// Like [`PushIngest::read`], and decompresses gzip bodies. `bytes_max` also limits the
+    /// decompressed size.
     ///
     /// # Errors
     /// As [`PushIngest::read`].
@@ -114,27 +115,27 @@ impl PushIngest {
         Ok((inflated?.bytes, share))
     }
 
-    /// Hands a batch on, and says what became of it when that is on disk.
+    /// Submits a batch, and returns the result once the batch is on disk.
     ///
     /// # Errors
-    /// If it is refused, or not durable in time.
+    /// If the batch is refused, or is not durable within the write timeout.
     pub async fn submit(&self, batch: Batch) -> Result<Accepted, Refusal> {
         let submitted = self.intake.submit(&self.outputs, batch);
         response::within(self.write_timeout, submitted).await
     }
 
-    /// Counts a refusal of one item, or of a request whose items are not known.
+    /// Counts one refused item, or one refused request with an unknown number of items.
     pub fn refused(&self, tenant: &Tenant, refusal: Refusal) -> Refusal {
         self.rejected(tenant, refusal.reason, 1);
         refusal
     }
 
-    /// Counts items that are refused.
+    /// Counts refused items.
     pub fn rejected(&self, tenant: &Tenant, why: &'static str, items: u64) {
         self.intake.refused(self.signal, tenant, why, items);
     }
 
-    /// The memory of the process.
+    /// Returns the process's memory budget.
     pub fn memory(&self) -> &MemoryBudget {
         &self.memory
     }

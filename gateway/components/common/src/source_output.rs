@@ -116,7 +116,7 @@ impl SourceOutput {
                 component,
                 lines,
                 labels,
-                "permanent error, dropped: {refusal}"
+                "dropping data after a permanent error: {refusal}"
             );
             self.refused("permanent_error", lines);
             is_refused = true;

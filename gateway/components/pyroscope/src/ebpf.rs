@@ -68,7 +68,7 @@ pub struct Arguments {
     /// a container.
     #[attr(default)]
     targets: Vec<Target>,
-    /// Has no effect: profiles are not joined with the traces of Beyla.
+    /// Has no effect, because Corten does not correlate profiles with Beyla traces.
     #[attr(default = "/sys/fs/bpf/")]
     bpf_fs_root: String,
     /// Has no effect, as in Alloy.
@@ -102,7 +102,7 @@ pub struct Arguments {
     /// Requests .NET frames. See `python_enabled`.
     #[attr]
     dotnet_enabled: Option<bool>,
-    /// Has no effect: functions of Go are always named.
+    /// Has no effect, because Go functions are always symbolized.
     #[attr(default = true)]
     go_enabled: bool,
     /// Has no effect, as in Alloy.
@@ -114,16 +114,16 @@ pub struct Arguments {
     /// Includes kernel frames.
     #[attr(default = true)]
     kernel_frames: bool,
-    /// Has no effect: without targets nothing is measured anyway.
+    /// Has no effect, because nothing is sampled without targets.
     #[attr(default)]
     lazy_mode: bool,
-    /// Has no effect: there are no probes.
+    /// Has no effect, because probes are not supported.
     #[attr(default)]
     load_probe: bool,
-    /// Has no effect: no program of eBPF is loaded.
+    /// Has no effect, because Corten loads no eBPF program.
     #[attr(default)]
     no_kernel_version_check: bool,
-    /// Has no effect: profiles are not joined with the traces of Beyla.
+    /// Has no effect, because Corten does not correlate profiles with Beyla traces.
     #[attr(default = true)]
     obi_process_context_enabled: bool,
     /// Has no effect: only on-CPU time is profiled.
@@ -144,7 +144,7 @@ pub struct Arguments {
     /// Has no effect, as in Alloy.
     #[attr(default = 2048)]
     pid_map_size: i64,
-    /// Has no effect: there are no probes.
+    /// Has no effect, because probes are not supported.
     #[attr(default)]
     probe_links: Vec<String>,
     /// Requests Python frames. They appear as interpreter frames; functions are named if the
@@ -176,7 +176,7 @@ pub struct Arguments {
     /// `ebpf/unspecified`.
     #[attr(default = true)]
     targets_only: bool,
-    /// Has no effect: there are no probes.
+    /// Has no effect, because probes are not supported.
     #[attr(default)]
     u_probe_links: Vec<String>,
     /// Requests Node.js frames. See `python_enabled`.
@@ -190,22 +190,22 @@ pub struct Arguments {
 /// Configures symbolization.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct DebugInfo {
-    /// Has no effect: no files are sent.
+    /// Has no effect, because Corten does not upload debug information.
     #[attr(default = 262144)]
     cache_size: i64,
     /// Symbolizes profiles locally. If false, Pyroscope needs the binaries.
     #[attr(default = true)]
     on_target_symbolization: bool,
-    /// Has no effect: no files are sent.
+    /// Has no effect, because Corten does not upload debug information.
     #[attr(default = 256)]
     queue_size: i64,
-    /// Has no effect: no files are sent.
+    /// Has no effect, because Corten does not upload debug information.
     #[attr(default)]
     strip_text_section: bool,
-    /// Has no effect: no files are sent.
+    /// Has no effect, because Corten does not upload debug information.
     #[attr(default)]
     upload: bool,
-    /// Has no effect: no files are sent.
+    /// Has no effect, because Corten does not upload debug information.
     #[attr(default = 16)]
     worker_num: i64,
 }
@@ -263,7 +263,7 @@ impl Arguments {
             (
                 "debug_info",
                 self.debug_info.upload,
-                "has no effect with upload: upload debug information to Pyroscope itself",
+                "has no effect with upload: upload debug information directly to Pyroscope",
             ),
         ];
         let rest = rest.into_iter().filter(|(_, is_set, _)| *is_set);
@@ -295,7 +295,7 @@ impl Arguments {
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// The profiler of one configuration.
+/// The `pyroscope.ebpf` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -312,7 +312,7 @@ struct SamplingSession {
     profiler: Profiler,
     rate: u32,
     with_threads: bool,
-    /// When profiles were made last.
+    /// When the last profiles were built.
     since: Instant,
 }
 
@@ -523,7 +523,7 @@ struct ServiceLabels {
     service_name: String,
 }
 
-/// Alloy's metrics of this component, and one for samples.
+/// The metrics that Alloy's component has, and a counter of dropped samples.
 struct EbpfMetrics {
     component_id: String,
     targets: Gauge,

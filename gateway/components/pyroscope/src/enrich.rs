@@ -25,7 +25,7 @@ use engine::{
 
 use super::{ProfilesReceiver, ReceiverExports, fanout};
 
-/// Where profiles go, and how their targets are found.
+/// Arguments of `pyroscope.enrich`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
     /// Receivers to forward profiles to.
@@ -48,7 +48,7 @@ pub struct Arguments {
 /// The `pyroscope.enrich` component.
 pub type Component = ProcessorComponent<ProfileEnricher>;
 
-/// The targets, by the label that profiles name them with.
+/// Matches profiles to targets by a label.
 pub struct ProfileEnricher {
     matcher: TargetMatcher,
 }

@@ -108,7 +108,7 @@ pub struct ProfilingConfig {
     /// The CPU profiling event, such as `itimer`, `cpu` or `wall`.
     #[attr(default = "itimer")]
     event: String,
-    /// How long a recording is.
+    /// Duration of each recording.
     #[attr(default = "60s")]
     interval: Duration,
     /// Minimum lock wait to record. An empty string disables lock profiling.
@@ -180,7 +180,7 @@ impl Arguments {
         }
     }
 
-    /// Each process once, with its target.
+    /// Returns the distinct process IDs with their targets.
     fn processes(&self) -> Vec<(u32, &Target)> {
         let mut processes: Vec<(u32, &Target)> = Vec::new();
         for target in &self.targets {

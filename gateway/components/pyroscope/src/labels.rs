@@ -2,7 +2,7 @@
 
 use engine::batch::Labels;
 
-/// The label with the type of a profile, or in `/ingest` with the service's name.
+/// The label for the profile type. In `/ingest` requests it holds the service name.
 pub(super) const NAME: &str = "__name__";
 
 /// The label that specifies whether Pyroscope must compute deltas.
@@ -11,7 +11,7 @@ pub(super) const DELTA: &str = "__delta__";
 /// The label with the service's name.
 pub(super) const SERVICE_NAME: &str = "service_name";
 
-/// The label for the name that is not the service's, as in Alloy.
+/// The label for an `/ingest` name that differs from the service name, as in Alloy.
 const APP_NAME: &str = "app_name";
 
 /// Prefix of internal labels.
@@ -23,10 +23,10 @@ pub(super) const LABELS_MAX: usize = 256;
 /// Maximum size of a label name or value. Pyroscope's default is 2048 bytes.
 pub(super) const LABEL_BYTES_MAX: usize = 16 << 10;
 
-/// Bytes of a bad label that are shown.
+/// Maximum bytes of an invalid label to quote in an error.
 const SHOWN_BYTES: usize = 50;
 
-/// Reads the text of a `name` parameter.
+/// Parses the `name` parameter into labels.
 ///
 /// # Errors
 /// A message that describes the invalid name.
@@ -49,7 +49,7 @@ pub(super) fn read(text: &str) -> Result<Labels, String> {
     Ok(labels)
 }
 
-/// The text of a `name` parameter. The name in front is the service's.
+/// Formats labels as a `name` parameter, starting with the service name.
 pub(super) fn write(labels: &Labels) -> String {
     let service = labels.get(SERVICE_NAME).or(labels.get(NAME));
     let rest = labels
@@ -82,7 +82,7 @@ pub(super) fn shown(labels: &Labels, external: &Labels) -> Labels {
     kept.chain(external.iter()).collect()
 }
 
-/// Whether Pyroscope can take these labels.
+/// Checks that Pyroscope would accept these labels.
 ///
 /// # Errors
 /// A message that describes the invalid name.
@@ -112,7 +112,7 @@ pub(super) fn check_size<'l>(
         if name.len().max(value.len()) > LABEL_BYTES_MAX {
             let name = cut(name);
             return Err(format!(
-                "label {name:?} of the profile has more than {LABEL_BYTES_MAX} bytes"
+                "profile label {name:?} is longer than {LABEL_BYTES_MAX} bytes"
             ));
         }
     }

@@ -32,7 +32,7 @@ pub fn describe(pyroscope: &PyroscopePayload) -> String {
         // Writing to a `String` cannot fail.
         let _ = writeln!(
             text,
-            "labels: {}, form: {form}, {bytes} bytes",
+            "labels: {}, format: {form}, {bytes} bytes",
             profile.labels
         );
     }

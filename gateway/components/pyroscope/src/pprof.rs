@@ -12,7 +12,7 @@ use flate2::bufread::GzDecoder;
 /// Maximum uncompressed profile size. Pyroscope's default is 4 MiB.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// How compressed profiles begin.
+/// The gzip magic number.
 const GZIP: &[u8] = b"\x1f\x8b";
 
 /// Bytes decompressed for a prefix check.
@@ -27,11 +27,11 @@ const RATIO_MAX: u64 = 20;
 
 /// A validated profile.
 pub(super) struct ValidatedProfile {
-    /// The profile without compression.
+    /// The decompressed profile.
     pub(super) bytes: Bytes,
-    /// When it was taken, in nanoseconds since 1970; 0 if it does not say.
+    /// The profile's timestamp in Unix nanoseconds, or 0 if it has none.
     pub(super) time: u64,
-    /// The memory that it holds.
+    /// The memory reserved for the profile.
     _share: RequestReservation,
 }
 
@@ -74,7 +74,7 @@ pub(super) fn seems_whole(profile: &[u8]) -> bool {
 pub(super) mod tests {
     use super::*;
 
-    /// A profile of 60 kB with the time 7, which stands at its end.
+    /// A 60 kB profile whose last field is the timestamp 7.
     pub(in super::super) fn large() -> Vec<u8> {
         let mut profile = b"\x0a\x00\x32\x00".to_vec();
         for number in 0..6000_u32 {

@@ -69,7 +69,7 @@ pub struct Arguments {
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A server in front of a pipeline.
+/// The `pyroscope.receive_http` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,

@@ -5,7 +5,7 @@ use std::{any::Any, sync::Arc};
 use engine::graph::{Fanout, Port};
 use syntax::{CapsuleValue, FromValue, ToValue, Value, ValueError, value::from_capsule};
 
-/// A component's input for profiles, as a value of the language.
+/// A component's input for profiles, as a configuration value.
 #[derive(Clone, Debug)]
 pub struct ProfilesReceiver(pub Arc<Port>);
 

@@ -1,4 +1,4 @@
-//! Changes the labels of profiles, and drops profiles, by rules.
+//! Relabels or drops profiles according to rules.
 //!
 //! Rules apply to the series labels, not to sample labels inside a profile. A profile without labels is forwarded
 //! as it is.
@@ -36,7 +36,7 @@ use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
 use super::{ProfilesReceiver, fanout};
 
-/// Where profiles go, and the rules for them.
+/// Arguments of `pyroscope.relabel`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
     /// Receivers to forward the remaining profiles to.
@@ -52,7 +52,7 @@ pub struct Exports {
     /// Receives profiles.
     #[attr]
     receiver: ProfilesReceiver,
-    /// The rules, for components that apply the same ones.
+    /// The configured rules, for use in other components.
     #[attr]
     rules: RelabelRules,
 }

@@ -60,10 +60,10 @@ pub struct Arguments {
     /// `scrape_interval`.
     #[attr]
     delta_profiling_duration: Option<Duration>,
-    /// Value of the label `job` where a target has none. If it is empty, there is no such label.
+    /// The `job` label for targets that have none. If empty, no `job` label is added.
     #[attr(default)]
     job_name: String,
-    /// Parameters of the request.
+    /// Query parameters to add to each scrape request.
     #[attr(default)]
     params: BTreeMap<String, Vec<String>>,
     /// The profile types to scrape.
@@ -123,7 +123,7 @@ impl Arguments {
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// The targets of one configuration.
+/// The `pyroscope.scrape` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,

@@ -1,4 +1,4 @@
-//! Which service a target belongs to.
+//! Infers the service name of a target.
 
 use common::scrape::target::given;
 use engine::discovery::Target;
@@ -6,7 +6,7 @@ use engine::discovery::Target;
 /// The fallback service name.
 const UNSPECIFIED: &str = "unspecified";
 
-/// The service that a target belongs to, as Alloy infers it. That of a container in a cluster begins with
+/// Infers a target's service name as Alloy does. The name of a Kubernetes container starts with
 /// `prefix`.
 pub(super) fn name(target: &Target, prefix: &str) -> String {
     const ANNOTATION: &str = "__meta_kubernetes_pod_annotation_pyroscope_io_service_name";

@@ -40,7 +40,7 @@ use super::{ProfilesReceiver, ReceiverExports, labels};
 /// so the usual 10 would allow only 500 profiles per second at 20 ms.
 const REQUESTS_MAX: usize = 32;
 
-/// Where to send profiles.
+/// Arguments of `pyroscope.write`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
@@ -65,7 +65,7 @@ impl Arguments {
     }
 }
 
-/// A writer to all of its endpoints.
+/// The `pyroscope.write` component.
 pub struct Component {
     ctx: ComponentContext,
     external_labels: Labels,
@@ -162,7 +162,7 @@ impl Component {
     /// Builds the request-specific headers and the body for a profile.
     ///
     /// # Errors
-    /// If Pyroscope cannot take its labels.
+    /// If the profile's labels are invalid.
     fn request(&self, profile: &Profile) -> Result<(Metadata, Bytes), String> {
         labels::check(&profile.labels)?;
         match &profile.content {

@@ -131,7 +131,7 @@ pub struct Refusal {
     pub message: Cow<'static, str>,
 }
 
-/// What the client should do.
+/// The kind of refusal, which determines whether the client should retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalKind {
     /// The node is temporarily unable to accept data: gRPC `UNAVAILABLE`, HTTP 503.

@@ -7,8 +7,8 @@ use syntax::{CapsuleValue, FromValue, Object, ToValue, Value, ValueError};
 
 use super::StringMap;
 
-/// The labels of one target, sorted by name. Cheap to clone, so that ten thousand of them can pass
-/// through several components.
+/// The labels of one target, sorted by name. Cheap to clone, because thousands of targets pass
+/// through each discovery component.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Target(StringMap);
 

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::services::Services;
 
-/// A node that runs, or is about to.
+/// A graph node that is running or about to start.
 pub(super) struct GraphNode {
     pub(super) planned: PlannedNode,
     pub(super) exports: Value,

@@ -77,7 +77,7 @@ impl CookieJar {
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<CookieKey, Cookie>> {
         self.cookies
             .lock()
-            .expect("nothing panics while it holds the cookies")
+            .expect("the cookie lock is never poisoned")
     }
 }
 

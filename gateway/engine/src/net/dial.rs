@@ -199,7 +199,7 @@ impl Dialer {
         let semaphore = {
             let mut permits = permits
                 .lock()
-                .expect("nothing panics while it holds the permits");
+                .expect("the permit lock is never poisoned");
             let bound = self
                 .settings
                 .connections_per_host

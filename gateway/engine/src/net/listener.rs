@@ -413,7 +413,7 @@ async fn bind<S>(
         candidates = hosts.map(|host| (host, only.port()).into()).into();
     }
     candidates.retain(|candidate| !ipv4_only || candidate.is_ipv4());
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no addresses");
     for candidate in candidates {
         match on(candidate) {
             Ok(socket) => return Ok(socket),

@@ -65,7 +65,7 @@ const PING_BACKOFFS_MAX: u32 = 10;
 pub enum BalancingPolicy {
     /// All calls go to the first reachable address.
     PickFirst,
-    /// Each address in turn.
+    /// Sends requests to each address in turn.
     RoundRobin,
 }
 
@@ -147,7 +147,7 @@ pub(super) struct CallLease {
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex
         .lock()
-        .expect("nothing panics while it holds a peer's state")
+        .expect("the peer lock is never poisoned")
 }
 
 impl BackendAddresses {
@@ -338,7 +338,7 @@ impl BackendAddresses {
         if addresses.is_empty() {
             return Err(fault(io::Error::new(
                 io::ErrorKind::NotFound,
-                "the name has no address",
+                "the name resolves to no addresses",
             )));
         }
         Ok(addresses)

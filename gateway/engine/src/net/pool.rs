@@ -173,7 +173,7 @@ pub struct PooledBody {
 /// A request that got no response.
 struct SendError {
     why: NoResponseError,
-    /// The request, if nothing of it was sent.
+    /// The request, if none of it was sent.
     unsent: Option<Request<Full<Bytes>>>,
     /// Whether the response may never have started.
     is_lost: bool,

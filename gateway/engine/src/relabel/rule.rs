@@ -310,11 +310,11 @@ fn check(settings: &RuleSettings) -> Result<(), RuleError> {
     match given {
         Some((argument, _)) if of_names => wrong(
             argument,
-            format!("has no meaning for {word}, which takes only regex"),
+            format!("is not allowed for {word}, which accepts only regex"),
         ),
         Some((argument, _)) if action.is_equality() => wrong(
             argument,
-            format!("has no meaning for {word}, which takes only source_labels and target_label"),
+            format!("is not allowed for {word}, which accepts only source_labels and target_label"),
         ),
         _ => Ok(()),
     }

@@ -1,5 +1,4 @@
-//! What components have in common that write the `PrometheusRule` resources of a Kubernetes cluster to a
-//! database.
+//! Shared code of the components that synchronise `PrometheusRule` resources to a ruler.
 
 mod arguments;
 mod client;

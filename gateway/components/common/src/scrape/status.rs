@@ -85,7 +85,7 @@ impl Statuses {
         })
     }
 
-    /// A `target` block for each target.
+    /// Returns a `target` block for each target.
     pub fn debug_info(&self, job: &str) -> Vec<(&'static str, Object)> {
         let known = self.lock();
         let shown = known.targets.iter();

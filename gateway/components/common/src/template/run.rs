@@ -57,7 +57,7 @@ struct TemplateExecutor<'d> {
 /// The value of dot. `None` is the top-level data.
 type Dot<'p> = Option<&'p TemplateValue>;
 
-/// How a list of nodes ended.
+/// The control flow that ended a list of nodes.
 #[derive(Clone, Copy, PartialEq)]
 enum LoopControl {
     Next,

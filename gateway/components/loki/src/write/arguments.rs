@@ -37,7 +37,7 @@ pub struct WalBlock {
     /// Whether lines are written to disk before they are acknowledged.
     #[attr(
         default = true,
-        unused = "lines are always on disk before they are acknowledged"
+        unused = "lines are always written to disk before they are acknowledged"
     )]
     pub enabled: bool,
     /// How long queued lines are still sent at shutdown. Overrides `--storage.drain-timeout` for

@@ -130,7 +130,7 @@ pub struct KeepaliveBlock {
 /// How requests are spread over the addresses of a host name.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BalancerName {
-    /// Each address in turn.
+    /// Sends requests to each address in turn.
     #[keyword("round_robin", "")]
     RoundRobin,
     /// The first reachable address.

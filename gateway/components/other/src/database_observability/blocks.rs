@@ -37,7 +37,7 @@ pub(super) struct AzureBlock {
     /// The resource group that contains the database.
     #[attr]
     resource_group: String,
-    /// The server: `orders` for `orders.postgres.database.azure.com`.
+    /// The server name, such as `orders` for `orders.postgres.database.azure.com`.
     #[attr(default)]
     server_name: String,
 }

@@ -158,7 +158,7 @@ pub struct Arguments {
     prometheus_exporter: Option<exporter::Arguments>,
 }
 
-/// One of several servers.
+/// One of several monitored servers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct DatabaseInstance {

@@ -134,7 +134,7 @@ pub struct Arguments {
     /// Configures the check of the server's monitoring setup.
     #[block(default)]
     health_check: HealthCheck,
-    /// Errors in the server's log.
+    /// Collects errors from the server's log.
     #[block(default)]
     logs: LogsBlock,
     /// Configures the embedded metrics exporter. It uses this component's data source instead of
@@ -213,7 +213,7 @@ pub struct HealthCheck {
     collect_interval: Duration,
 }
 
-/// Errors in the server's log.
+/// Collects errors from the server's log.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct LogsBlock {
     /// Reports each error as `error_message` with its `query_fingerprint`, which is also added to

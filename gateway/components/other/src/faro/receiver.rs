@@ -107,7 +107,7 @@ pub struct Arguments {
     /// Configures how source maps are retrieved.
     #[block(default)]
     sourcemaps: SourceMaps,
-    /// Where the data goes.
+    /// The components to forward data to.
     #[block]
     output: OutputBlock,
 }
@@ -173,12 +173,12 @@ pub enum RateLimitStrategy {
     /// One limit for all requests.
     #[keyword("global", "")]
     Global,
-    /// For each application and environment.
+    /// A separate limit for each application and environment.
     #[keyword("per_app")]
     PerApp,
 }
 
-/// Where the data goes.
+/// The components to forward data to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct OutputBlock {
     /// Receivers to forward log entries to.

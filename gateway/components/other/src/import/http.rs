@@ -92,7 +92,7 @@ impl Component {
     }
 }
 
-/// A URL up to its last slash.
+/// Returns the URL up to its last slash.
 fn folder_of(url: &str) -> &str {
     url.rfind('/').map_or("", |at| &url[..=at])
 }

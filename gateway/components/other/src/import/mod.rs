@@ -53,7 +53,7 @@ impl ModuleSlot {
     fn update(&self, fetched: Result<ModuleContent, String>) {
         match fetched {
             Ok(module) => {
-                self.ctx.report(Health::healthy("module was read"));
+                self.ctx.report(Health::healthy("module loaded"));
                 if self.replace(module) {
                     self.ctx.publish(&self.module());
                 }

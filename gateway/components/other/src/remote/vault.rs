@@ -123,7 +123,7 @@ impl Arguments {
             let count = self.auth.len();
             return Err(ArgumentError::new(
                 "server",
-                format!("needs one auth block, and has {count}"),
+                format!("requires exactly one auth block, found {count}"),
             ));
         }
         self.place()

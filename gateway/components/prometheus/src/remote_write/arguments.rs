@@ -162,7 +162,7 @@ pub struct WalBlock {
     #[attr]
     pub(super) max_keepalive_time: Option<Duration>,
     /// How long Alloy keeps samples in its WAL after sending them.
-    #[attr(unused = "samples leave the WAL as soon as they are sent")]
+    #[attr(unused = "samples are removed from the WAL as soon as they are sent")]
     pub(super) min_keepalive_time: Option<Duration>,
     /// How often Alloy truncates its WAL.
     #[attr(unused = "the WAL frees space continuously")]

@@ -71,7 +71,7 @@ pub(super) struct PreparedRequests {
 pub(super) struct DroppedSamples {
     /// Relabelling dropped their series.
     pub(super) by_rules: u64,
-    /// They were too old.
+    /// Samples dropped because they were too old.
     pub(super) too_old: u64,
     /// They are native histograms, and `send_native_histograms` is off.
     pub(super) histograms: u64,

@@ -22,7 +22,7 @@ pub(super) struct RenderOptions {
     pub(super) threads_are_frames: bool,
 }
 
-/// A profile that was made.
+/// A finished profile.
 pub(super) struct EncodedProfile {
     /// The index of its target.
     pub(super) target: usize,
@@ -41,7 +41,7 @@ pub(super) fn make(
     times.period = period.as_nanos() as u64;
     let mut makings: HashMap<usize, PendingProfile<'_>> = HashMap::new();
     for profile in &taken.profiles {
-        // The target may be gone meanwhile.
+        // The target may have been removed since the sample was taken.
         let Some(target) = targets.find(profile.pid, profile.container.as_deref()) else {
             continue;
         };
@@ -77,7 +77,7 @@ pub(super) fn whole(
     making.maker.finish(times)
 }
 
-/// The profile of a target.
+/// Builds the profile of one target.
 struct PendingProfile<'t> {
     frames: &'t [StackFrame],
     look: RenderOptions,
@@ -237,7 +237,7 @@ mod tests {
         threads_are_frames: false,
     };
 
-    /// What two processes in one container and another did.
+    /// Samples of two processes in one container, and of a process in another.
     fn taken() -> ProfileSnapshot {
         let binary = Arc::new(BinaryImage {
             path: "/usr/lib/libx.so".into(),
@@ -278,7 +278,7 @@ mod tests {
         }
     }
 
-    /// The texts of the one profile that is made, and how many samples it counts.
+    /// Returns the string table and the sample count of the resulting profile.
     fn string_table(look: RenderOptions) -> (Vec<String>, u64) {
         let targets = TargetIndex::new(&[Target::new([("__container_id__", "one")])], false);
         let period = Duration::from_millis(10);

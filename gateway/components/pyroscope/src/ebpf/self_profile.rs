@@ -12,7 +12,7 @@ use super::profiles::{RenderOptions, whole};
 /// Samples per second on each busy thread, as in Go's profiler.
 const RATE: u32 = 100;
 
-/// How its functions are shown.
+/// Rendering options for Corten's own profiles.
 const LOOK: RenderOptions = RenderOptions {
     demangle: DemangleMode::Simplified,
     with_names: true,

@@ -1,4 +1,4 @@
-//! Which processes belong to which target.
+//! Maps processes to targets.
 
 use std::collections::HashMap;
 
@@ -76,7 +76,7 @@ impl TargetIndex {
         found.copied().or(self.others)
     }
 
-    /// The labels of all targets, by number.
+    /// Returns the labels of all targets, by index.
     pub(super) fn labels(&self) -> &[Labels] {
         &self.labels
     }

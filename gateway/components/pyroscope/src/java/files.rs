@@ -19,7 +19,7 @@ use sha2::{Digest, Sha256};
 /// Maximum recording size. One minute takes a few megabytes at most.
 const RECORDING_BYTES_MAX: u64 = 256 << 20;
 
-/// Whether there is such a process.
+/// Whether a process with this ID exists.
 pub(super) fn is_there(pid: u32) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
 }

@@ -1,4 +1,5 @@
-//! `asprof`: it loads the library of async-profiler into a process, which then records itself into a file.
+//! Runs `asprof`, which loads async-profiler's library into a process. The process then writes a
+//! recording to a file.
 
 use std::{
     env,
@@ -14,18 +15,18 @@ use super::files;
 /// Timeout for `asprof`, which hangs if the process is stopped.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Where the program and its library are.
+/// Paths of the `asprof` binary and its library.
 #[derive(Clone, Debug)]
 pub(super) struct AsyncProfiler {
     program: PathBuf,
     library: PathBuf,
 }
 
-/// A recording that is being made.
+/// A recording in progress.
 pub(super) struct JfrRecording<'p> {
     profiler: &'p AsyncProfiler,
     pid: u32,
-    /// The file, as the process sees it.
+    /// The path of the recording in the process's file system.
     file: String,
     is_finished: bool,
 }
@@ -131,7 +132,7 @@ impl JfrRecording<'_> {
 impl Drop for JfrRecording<'_> {
     fn drop(&mut self) {
         if !self.is_finished {
-            // It ends by itself. The file is written over by the next one.
+            // The recording times out on its own, and the next one overwrites its file.
             tracing::debug!(pid = self.pid, "recording was abandoned");
         }
     }
@@ -171,7 +172,7 @@ exit 0
         let folder = tempfile::tempdir().unwrap();
         let profiler = stand_in(folder.path());
         let own = std::process::id();
-        // One that was left behind is ended first.
+        // A leftover recording is stopped first.
         fs::write(folder.path().join("bin/busy"), "").unwrap();
         let options = ["-e".to_owned(), "cpu".to_owned()];
         let interval = Duration::from_secs(5);

@@ -16,10 +16,10 @@ use http_body_util::{Either, Full};
 
 use super::push::PushEncoding;
 
-/// The method of the push API.
+/// The path of the push API.
 const PUSH: &str = "/push.v1.PusherService/Push";
 
-/// Where profiles come in any form.
+/// The path of the ingestion API, which accepts all profile formats.
 const INGEST: &str = "/ingest";
 
 /// Path prefix of Alloy's debug information proxy.
@@ -27,7 +27,7 @@ const DEBUG_INFO: &str = "/debuginfo.";
 
 const GRPC_WEB: &str = "application/grpc-web+proto";
 
-/// An empty message, and behind it the trailers, which in gRPC-Web are a part of the body.
+/// An empty message followed by the trailers, which gRPC-Web sends in the body.
 const GRPC_WEB_SUCCESS: &[u8] = b"\0\0\0\0\0\x80\0\0\0\x10grpc-status: 0\r\n";
 
 /// A response body.
@@ -36,7 +36,7 @@ pub(super) type Body = Either<Full<Bytes>, GrpcResponseBody>;
 /// The client's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PushProtocol {
-    /// As to Pyroscope's `/ingest`.
+    /// Pyroscope's `/ingest` API.
     Ingest,
     /// The push API over Connect.
     Connect(PushEncoding),
@@ -47,10 +47,10 @@ pub(super) enum PushProtocol {
 }
 
 impl PushProtocol {
-    /// The protocol of a request.
+    /// Detects the protocol of a request.
     ///
     /// # Errors
-    /// The answer to a request for something else.
+    /// Returns the error response if the path, method or content type is unsupported.
     pub(super) fn of(head: &Parts) -> Result<Self, Box<Answer>> {
         let no = |status, text: String| Err(Box::new(plain(status, text + "\n")));
         let path = head.uri.path();

@@ -1,4 +1,4 @@
-//! The requests of the push API: protobuf and JSON.
+//! Parses push API requests in protobuf and JSON.
 
 use base64::{
     DecodeError, Engine, alphabet,
@@ -32,7 +32,7 @@ const LABEL_BYTES: u64 = size_of::<(String, String)>() as u64;
 /// Maximum memory overhead of a JSON object, excluding strings.
 const JSON_BYTES: u64 = 96;
 
-/// How a request is written.
+/// The encoding of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PushEncoding {
     Protobuf,
@@ -42,26 +42,26 @@ pub(super) enum PushEncoding {
 /// How much of a large compressed profile is validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ValidationDepth {
-    /// Its beginning and its length.
+    /// Only the prefix and the length.
     Ends,
-    /// All of it, for the time at which it was taken.
+    /// The whole profile, which also yields its timestamp.
     Whole,
 }
 
 /// A parsed push request.
 pub(super) struct DecodedPush {
-    /// The profiles, and why others are refused.
+    /// Each profile, or the reason why it is refused.
     pub(super) profiles: Vec<Result<Profile, Refusal>>,
-    /// Whether each of them is known to say when it was taken.
+    /// Whether every profile is known to have a timestamp.
     pub(super) has_times: bool,
-    /// The memory that they hold.
+    /// The memory reserved for the profiles.
     pub(super) share: RequestReservation,
 }
 
 /// Reads a request.
 ///
 /// # Errors
-/// If it is none, or there is no memory for it.
+/// If the request is malformed, or the memory budget is exhausted.
 pub(super) fn read(
     form: PushEncoding,
     codec: Codec,
@@ -171,7 +171,7 @@ impl PushReader<'_> {
         Ok(())
     }
 
-    /// When a profile was taken; 0 if that is not known.
+    /// Validates a profile. Returns its timestamp, or 0 if that is unknown.
     fn check(&self, profile: &Bytes) -> Result<u64, Refusal> {
         if self.depth == ValidationDepth::Ends && pprof::seems_whole(profile) {
             Ok(0)
@@ -188,13 +188,13 @@ impl PushReader<'_> {
     }
 }
 
-/// With and without padding.
+/// Base64 with optional padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Bytes as protobuf's JSON has them: in base64, also that of URLs.
+/// Decodes bytes in protobuf JSON, which are standard or URL-safe base64.
 fn decode(text: &str) -> Result<Vec<u8>, DecodeError> {
     if text.contains(['-', '_']) {
         BASE64.decode(text.replace('-', "+").replace('_', "/"))
@@ -234,7 +234,7 @@ struct JsonSample {
 mod tests {
     use super::*;
 
-    /// A profile with one type of values and a time.
+    /// A profile with one sample type and a timestamp.
     const PROFILE: &[u8] = b"\x0a\x00\x32\x00\x48\x07";
 
     fn push(form: PushEncoding, body: &[u8]) -> Result<DecodedPush, Refusal> {

@@ -7,12 +7,12 @@ use percent_encoding::percent_decode_str;
 /// Parameters, taken apart.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct IngestQuery {
-    /// The service and its labels, as text.
+    /// The service name and labels, unparsed.
     pub(super) name: String,
     /// The other parameters, URL-encoded. They always include the time range, because delivery may
     /// be delayed.
     pub(super) rest: String,
-    /// Whether the client said when the profile was taken.
+    /// Whether the client sent a start time.
     pub(super) has_time: bool,
 }
 
@@ -67,7 +67,7 @@ fn absolute(time: String, now: u64) -> String {
     now.saturating_sub(ago).to_string()
 }
 
-/// Seconds of a unit, by how its name begins.
+/// Returns the seconds in a unit, which is matched by prefix.
 fn seconds(unit: &str) -> u64 {
     const DAY: u64 = 24 * 60 * 60;
     let units = [

@@ -27,7 +27,7 @@ use super::{
 };
 use crate::labels::{self, with_service};
 
-/// Bytes of a body on the wire: a JFR recording of some minutes has ten megabytes.
+/// Maximum compressed body size. A JFR recording of a few minutes is about 10 MB.
 const BODY_BYTES_MAX: u64 = 64 << 20;
 
 /// The request handler.
@@ -51,7 +51,7 @@ impl HttpRequestHandler<Body> for IngestService {
 }
 
 impl IngestService {
-    /// Takes the profiles of a request.
+    /// Ingests the profiles of a request.
     ///
     /// # Errors
     /// If one of them is refused; the others are still accepted, as in Pyroscope.
@@ -130,7 +130,7 @@ impl IngestService {
             .await
     }
 
-    /// Reads a request of the push API.
+    /// Parses a push API request.
     async fn push(
         &self,
         form: PushEncoding,
@@ -186,7 +186,7 @@ impl IngestService {
     }
 }
 
-/// How a request is compressed.
+/// Returns the compression codec that a header specifies.
 ///
 /// # Errors
 /// If the encoding is not supported.

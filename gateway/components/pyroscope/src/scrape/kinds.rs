@@ -6,10 +6,10 @@ pub struct ProfilingConfig {
     /// Prefix for all profile paths.
     #[attr(default)]
     pub path_prefix: String,
-    /// Waiting for channels and locks. By default on, at `/debug/pprof/block`.
+    /// Time blocked on channels and locks. By default on, at `/debug/pprof/block`.
     #[block(name = "profile.block")]
     pub block: Option<ProfileBlock>,
-    /// Profiles of another name, which is the block's label.
+    /// A custom profile type, named by the block's label.
     #[block(name = "profile.custom")]
     pub custom: Vec<CustomProfile>,
     /// On-CPU and off-CPU time from fgprof. By default off, at `/debug/fgprof` with `delta`.
@@ -33,7 +33,7 @@ pub struct ProfilingConfig {
     /// Allocations. By default on, at `/debug/pprof/allocs`.
     #[block(name = "profile.memory")]
     pub memory: Option<ProfileBlock>,
-    /// Waiting for mutexes. By default on, at `/debug/pprof/mutex`.
+    /// Mutex contention. By default on, at `/debug/pprof/mutex`.
     #[block(name = "profile.mutex")]
     pub mutex: Option<ProfileBlock>,
     /// CPU time. By default on, at `/debug/pprof/profile` with `delta`.
@@ -50,12 +50,12 @@ pub struct ProfileBlock {
     /// Enables scraping of this profile type.
     #[attr]
     pub enabled: Option<bool>,
-    /// Path on the target.
+    /// The URL path of the profile on the target.
     #[attr]
     pub path: Option<String>,
 }
 
-/// A kind of profile with a name of its own.
+/// A custom profile type.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct CustomProfile {
     #[label]
@@ -63,7 +63,7 @@ pub struct CustomProfile {
     /// Enables scraping of this profile type.
     #[attr]
     pub enabled: bool,
-    /// Path on the target.
+    /// The URL path of the profile on the target.
     #[attr]
     pub path: String,
     /// Requests a profile over a duration, using the `seconds` parameter.
@@ -80,10 +80,10 @@ const WAITING: Counted = &[("contentions", "count"), ("delay", "nanoseconds")];
 /// An enabled profile type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ProfileKind {
-    /// The profile's type: its label `__name__`.
+    /// The profile type, which becomes the `__name__` label.
     pub(super) name: String,
     pub(super) path: String,
-    /// Whether the target is asked to measure for some seconds.
+    /// Whether the request asks the target to profile for a duration.
     pub(super) lasts: bool,
     /// Whether the target computes deltas itself, with godeltaprof.
     pub(super) is_new: bool,
@@ -136,7 +136,7 @@ impl ProfilingConfig {
         let new = [memory, mutex, block]
             .into_iter()
             .map(|(name, block, path)| kind(name, block, path, OFF, false, true));
-        // A custom kind takes the place of one that has its name.
+        // A custom profile type replaces a built-in one of the same name.
         let is_free =
             |kind: &ProfileKind| self.custom.iter().all(|custom| custom.name != kind.name);
         let custom = self.custom.iter().filter(|custom| custom.enabled);

@@ -14,7 +14,7 @@ use crate::{
     service,
 };
 
-/// Labels that say where a profile is on its target.
+/// Labels that set the URL path of a profile.
 const PATH: &str = "__profile_path__";
 const PATH_PREFIX: &str = "__profile_path_prefix__";
 
@@ -93,7 +93,7 @@ fn one(
     })
 }
 
-/// For how long targets measure.
+/// Returns the profiling duration to request.
 fn measuring(arguments: &Arguments) -> Duration {
     let rest = arguments
         .scrape_interval
@@ -101,7 +101,7 @@ fn measuring(arguments: &Arguments) -> Duration {
     arguments.delta_profiling_duration.unwrap_or(rest)
 }
 
-/// An address with its scheme's port, if it has none.
+/// Appends the scheme's default port to an address that has none.
 fn with_port(address: &str, scheme: &str) -> String {
     let behind = address.rsplit(']').next().unwrap_or_default();
     match (behind.contains(':'), scheme) {

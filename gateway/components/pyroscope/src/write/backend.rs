@@ -17,7 +17,7 @@ use tonic::Code;
 
 use super::metrics::WriteMetrics;
 
-/// Where the push API takes profiles.
+/// The path of the push API.
 const PUSH: &str = "/push.v1.PusherService/Push";
 
 /// WAL metadata key for the path and query of an `/ingest` request.
@@ -26,7 +26,7 @@ const PATH: &str = ":path";
 /// WAL metadata key for its content type.
 const CONTENT_TYPE: &str = "content-type";
 
-/// The headers of a request to `/ingest`.
+/// Returns the WAL metadata of an `/ingest` request.
 pub(super) fn ingest(name: &str, query: &str, content_type: &str) -> Metadata {
     let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
     let path = format!("/ingest?name={name}&{query}");
@@ -44,7 +44,7 @@ pub(super) struct PyroscopeBackend {
 }
 
 impl PyroscopeBackend {
-    /// A Pyroscope that nothing has been sent to yet.
+    /// Creates the client for an endpoint.
     ///
     /// # Errors
     /// A message that names the invalid argument.
@@ -140,7 +140,7 @@ impl Destination for PyroscopeBackend {
     }
 }
 
-/// The URL of a path below that of an endpoint.
+/// Appends a path to an endpoint's URL.
 fn below(url: &Uri, path: &str) -> Option<Uri> {
     let path = format!("{}{path}", url.path().trim_end_matches('/'));
     let mut parts = url.clone().into_parts();
@@ -163,7 +163,7 @@ const REASONS: [(&str, &str); 10] = [
     ("invalid labels", "invalid_labels"),
 ];
 
-/// An error of the push API, as Connect writes it.
+/// A Connect error response from the push API.
 #[derive(Deserialize)]
 struct ConnectError {
     code: String,
@@ -223,7 +223,7 @@ fn reason_in(message: &str) -> Option<&'static str> {
     known.map(|(_, reason)| *reason)
 }
 
-/// The code that has this name in Connect.
+/// Converts a Connect error code to a gRPC code.
 fn code(name: &str) -> Option<Code> {
     Some(match name {
         "canceled" => Code::Cancelled,
@@ -307,7 +307,7 @@ mod tests {
             ),
             (401, JSON, fault("unauthenticated", "no org id"), "pause"),
             (404, "text/plain", "404 page not found".to_owned(), "pause"),
-            // Those of /ingest, which have a code that says no more than the status.
+            // Errors from /ingest, whose code only repeats the HTTP status.
             (
                 400,
                 JSON,

@@ -18,7 +18,7 @@ pub(super) struct WriteMetrics {
     latency: Family<TypeLabels, Histogram>,
 }
 
-/// A number of profiles, and their bytes.
+/// Counters of profiles and their bytes.
 #[derive(Clone, Debug)]
 pub(super) struct ProfileTotals {
     bytes: Counter,

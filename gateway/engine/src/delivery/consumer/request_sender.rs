@@ -46,7 +46,7 @@ const ITEMS_PER_SUB_REQUEST: u64 = 64;
 /// Consecutive failures that end a round of the search for poison data.
 const ROUND_FAILURES_MAX: u32 = 64;
 
-/// Why a request is not done.
+/// Why a request has not completed.
 #[derive(Debug)]
 pub(super) enum Unfinished {
     /// The consumer must back off.

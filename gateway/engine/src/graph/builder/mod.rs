@@ -96,11 +96,11 @@ impl ValidationServices {
 /// New nodes by ID.
 pub(super) type Ready = HashMap<Arc<str>, Box<GraphNode>>;
 
-/// A node of the graph that is about to run.
+/// A graph node that is ready to start.
 pub(super) enum PreparedNode {
     /// Unchanged, although its block may have moved and an import may have new content.
     Kept(PlannedNode, Option<Value>),
-    /// New, or with new arguments.
+    /// A new node, or one whose arguments changed.
     New(Box<GraphNode>),
     /// A value without a running component.
     Value(PlannedNode, Value),

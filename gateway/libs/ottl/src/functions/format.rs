@@ -1,4 +1,4 @@
-//! `Format`, with the verbs of Go's `fmt.Sprintf`.
+//! The `Format` converter, which supports the verbs of Go's `fmt.Sprintf`.
 
 use super::{OttlFunction, ParameterKind, converter, required};
 use crate::Value;

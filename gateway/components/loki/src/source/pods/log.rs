@@ -100,7 +100,7 @@ enum StreamEnd {
     Silent,
 }
 
-/// What to do next.
+/// The next action of a pod log reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NextStep {
     /// Reconnect immediately.

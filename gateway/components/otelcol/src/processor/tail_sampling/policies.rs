@@ -69,11 +69,11 @@ pub(super) enum SamplingPolicy {
     Spans(TokenBucket),
     /// Traces that fit in a token bucket of bytes.
     Bytes(TokenBucket),
-    /// Traces that all of these sample.
+    /// Samples traces that all of these policies sample.
     And(Vec<Self>),
-    /// Traces that this one does not sample.
+    /// Samples traces that this policy does not sample.
     Not(Box<Self>),
-    /// Drops the traces that all of these sample.
+    /// Drops traces that all of these policies sample.
     Drop(Vec<Self>),
     /// Divides a span rate among sub-policies.
     Composite(CompositeSampler),
@@ -243,7 +243,7 @@ impl CompositeSampler {
 pub(super) enum SamplingVerdict {
     /// Sampled. Holds the index of the first policy that samples it.
     Sampled(usize),
-    /// No policy samples it.
+    /// No policy samples the trace.
     NotSampled,
     /// Dropped by the policy with this index.
     Dropped(usize),

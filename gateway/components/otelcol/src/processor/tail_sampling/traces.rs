@@ -90,9 +90,9 @@ pub(super) struct PendingRecord {
 pub(super) enum DecisionReason {
     /// The first policy that sampled or dropped the trace.
     Policy(u16),
-    /// No policy samples it.
+    /// No policy samples the trace.
     NoPolicy,
-    /// It is too large.
+    /// The trace is too large.
     TooLarge,
     /// It was decided before a restart.
     Unknown,
@@ -103,7 +103,7 @@ pub(super) enum DecisionReason {
 pub(super) enum TraceStatus {
     /// Undecided, with the number of spans and the remaining wait.
     Waits { spans: u32, left: Duration },
-    /// Whether it is sampled, and why.
+    /// Whether the trace is sampled, and why.
     Decided(bool, DecisionReason),
 }
 

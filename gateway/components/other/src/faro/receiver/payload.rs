@@ -201,7 +201,7 @@ pub(super) struct StackFrame {
     pub(super) colno: u32,
 }
 
-/// Numbers that were measured.
+/// A set of measured values.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct FaroMeasurement {
@@ -295,7 +295,7 @@ fn shown(value: &Json) -> String {
     }
 }
 
-/// A number without a fraction is written without one.
+/// Whole numbers are formatted without a decimal point.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "it has no fraction, and is small enough"

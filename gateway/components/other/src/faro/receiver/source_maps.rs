@@ -32,7 +32,7 @@ const MAPS_MAX: usize = 500;
 /// Time limit for mapping one request's frames. Remaining frames stay unmapped.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Where source maps come from.
+/// Configures how source maps are loaded.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct SourceMaps {
     /// Downloads scripts from their URLs to find their source maps.

@@ -68,7 +68,7 @@ pub struct Arguments {
     /// Base Alertmanager configuration in YAML. It must have a `route`.
     #[attr]
     global_config: Secret,
-    /// Templates by the names of their files.
+    /// Notification templates, by file name.
     #[attr(default)]
     template_files: BTreeMap<String, String>,
     /// How often to rewrite an unchanged configuration, to undo external changes.
@@ -296,7 +296,7 @@ impl Component {
             let is_new = !matches!(&written, Some((last, until)) if *last == body && Instant::now() < *until);
             let mut problem = None;
             if is_new {
-                let what = "cannot write the configuration";
+                let what = "failed to write the Alertmanager configuration";
                 let sent = self.client.write(what, &[], body.clone()).await;
                 self.updates.inc();
                 self.failures.inc_by(u64::from(sent.is_err()));

@@ -1,3 +1,3 @@
-//! Components that write rules.
+//! Components that synchronise rules to Mimir.
 
 pub mod kubernetes;

@@ -84,7 +84,7 @@ pub(super) fn matcher(name: &str, pattern: Option<&String>) -> Result<(), String
     let compiled = pattern.map(|pattern| search(pattern)).transpose();
     compiled
         .map(drop)
-        .map_err(|error| format!("the matcher of {name}: {error}"))
+        .map_err(|error| format!("invalid matcher for {name}: {error}"))
 }
 
 pub(super) fn group_by(labels: &[String]) -> Result<(), String> {
@@ -136,7 +136,7 @@ pub(super) fn times(start: &str, end: &str) -> Result<(), String> {
 /// Validates a range of days. Negative days count from the end of the month.
 pub(super) fn days(start: i32, end: i32) -> Result<(), String> {
     let is_day = |day: i32| (1..=31).contains(&day.unsigned_abs());
-    // As in the shortest month.
+    // Negative days count from the end of the shortest month.
     let nth = |day: i32| if day < 0 { 28 + day } else { day };
     if is_day(start) && is_day(end) && (start > 0 || end < 0) && nth(start) <= nth(end) {
         Ok(())

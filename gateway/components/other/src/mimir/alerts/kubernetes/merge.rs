@@ -61,7 +61,7 @@ impl Resource for AlertmanagerConfig {
 /// Which alerts a resource matches.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum MatcherStrategy {
-    /// Those of its namespace.
+    /// Matches only alerts from the resource's namespace.
     OnNamespace,
     /// Alerts from its namespace, except that resources in this namespace match all alerts.
     OnNamespaceExcept(String),
@@ -82,7 +82,7 @@ pub(super) struct MergedConfig {
 }
 
 impl MergedConfig {
-    /// Whether something that a resource refers to is still being read.
+    /// Whether a referenced Secret or ConfigMap is still being loaded.
     pub(super) fn is_early(&self) -> bool {
         self.read.iter().any(|(_, known)| known.is_none())
     }
@@ -199,7 +199,7 @@ impl Serialize for DayRange {
     }
 }
 
-/// What a resource adds.
+/// The configuration that one resource contributes.
 #[derive(Default)]
 struct ConfigFragment {
     routes: Vec<Json>,
@@ -302,7 +302,7 @@ fn part(
         let inner = inner.filter(|inner| !inner.is_empty());
         let inner = inner.ok_or("a receiver has no name")?;
         if !receivers.insert(inner) {
-            return Err(format!("two receivers have the name {inner:?}").into());
+            return Err(format!("duplicate receiver name {inner:?}").into());
         }
         let converted = receivers::convert(receiver, own(inner), reader);
         let converted = converted.map_err(|why| format!("receiver {inner:?}: {why}"))?;

@@ -6,7 +6,7 @@ use engine::graph::ComponentError;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 
-/// Names that do not follow the rule.
+/// Field names that do not follow the usual conversion rule.
 const EXCEPTIONS: [(&str, &str); 7] = [
     ("bearerTokenSecret", "bearer_token"),
     ("keySecret", "key"),
@@ -20,10 +20,10 @@ const EXCEPTIONS: [(&str, &str); 7] = [
 /// Objects with user-defined keys, which are not renamed.
 const MAPS: [&str; 3] = ["attributes", "endpointParams", "proxyConnectHeader"];
 
-/// A receiver with a name that no other resource has.
+/// Converts a receiver, and gives it a name that is unique across resources.
 ///
 /// # Errors
-/// If something that it refers to cannot be read.
+/// If a referenced Secret or ConfigMap cannot be read.
 pub(super) fn convert(
     receiver: &Map<String, Json>,
     name: String,
@@ -139,7 +139,7 @@ fn value(value: &Json, reader: &ReferenceResolver<'_>) -> Result<Json, Component
     }
 }
 
-/// A list of names and values, which the Alertmanager has as an object.
+/// Converts a list of name-value pairs to the object that Alertmanager expects.
 fn pairs(values: &[Json]) -> Option<Map<String, Json>> {
     let pair = |value: &Json| {
         let key = value.get("key")?.as_str()?.to_owned();
